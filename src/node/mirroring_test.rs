@@ -276,7 +276,7 @@ fn a_lost_source_fails_its_copy_but_a_lost_right_does_not() {
 fn acls_are_copied_once_and_missing_users_are_listed() {
     with_clusters(1, async |_, source, target| {
         let (copied, own) = (acl("ALLOW", "ALL", "a"), acl("ALLOW", "READ", "a"));
-        source.add_acls(&[copied.clone(), own.clone()]).await;
+        source.add_acls(std::slice::from_ref(&copied)).await;
         target.add_acls(std::slice::from_ref(&own)).await;
         let user = ScramCredentialUpsertion::default()
             .with_name("alice".into())
@@ -291,7 +291,6 @@ fn acls_are_copied_once_and_missing_users_are_listed() {
         assert_eq!(before.mirrored_acls("dr").len(), 1);
         sleep(ROUNDS).await;
         assert_eq!(target.nodes[0].image().offset(), before.offset());
-        acls::delete(&source.admin, &own).await.unwrap();
         acls::delete(&source.admin, &copied).await.unwrap();
         until("the ACL is removed", &|| target.nodes[0].image().mirrored_acls("dr").is_empty()).await;
         assert!(Vec::from_iter(acls::list(&target.admin, &[]).await.unwrap()) == [own]);
@@ -373,6 +372,9 @@ fn a_failback_resumes_the_copy_and_is_no_write_after_the_promotion() {
         until("the report is withdrawn", &|| target.status().written_after_promotion.is_empty()).await;
     });
 }
+
+#[path = "mirror_access_test.rs"]
+mod rights;
 
 #[path = "mirror_complete_test.rs"]
 mod complete;

@@ -36,8 +36,7 @@ impl World {
         self.retry(&format!("verify the copy at {}", copy.name), async || {
             let (admin, mut found) = (copy.admin(&self.env).await?, Vec::new());
             for mirror in self.mirrors_at(copy) {
-                // The former source keeps its own ACLs, which may grant more than the narrowed copies.
-                let compares_access = self.plan.copy_acls && copy.name == self.sites[1].name;
+                let compares_access = self.plan.copy_acls;
                 let request = VerifyRequest { compares_access, ..VerifyRequest::new(mirror) };
                 let result = Box::pin(mirrors::verify(&admin, None, &request, &Progress::default())).await?;
                 for finding in result.unchecked.iter().chain(&result.differences) {

@@ -240,6 +240,13 @@ impl World {
     pub(super) async fn fail_back(&self, former: &Site, current: &Site) -> Result<(), String> {
         self.retry("fail back", async || {
             let (admin, other) = (former.admin(&self.env).await?, current.admin(&self.env).await?);
+            if self.plan.copy_acls {
+                // A failback stops for a pattern that the first mirror has narrowed.
+                let (ours, theirs) = (acls::list(&admin, &[]).await?, acls::list(&other, &[]).await?);
+                for acl in ours.difference(&theirs).filter(|it| it.permission == "ALLOW") {
+                    acls::delete(&admin, acl).await?;
+                }
+            }
             for topic in
                 mirrors::failback(&self.env, &admin, &other, &current.access(), &request(MIRROR, None))
                     .await?

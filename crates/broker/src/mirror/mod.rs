@@ -9,6 +9,7 @@ pub(crate) mod copy;
 pub mod forward;
 pub(crate) mod groups;
 pub(crate) mod relay;
+mod scan_turns;
 mod service;
 pub(crate) mod source;
 mod stale_broker;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::scan_turns::ScanTurns;
 use super::source::{self, SourceError, in_time};
 use super::{MirrorContext, stale_broker};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
@@ -27,8 +28,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct SourceRelay {
     context: Arc<MirrorContext>,
     pools: Mutex<BTreeMap<String, Arc<Pool>>>,
-    /// The turns of DescribeLogGaps, each of which blocks a thread.
-    pub(crate) scans: Arc<Semaphore>,
+    pub(crate) scans: ScanTurns,
 }
 
 struct Pool {
@@ -41,7 +41,7 @@ struct Pool {
 
 impl SourceRelay {
     pub(super) fn new(context: Arc<MirrorContext>) -> Arc<SourceRelay> {
-        Arc::new(SourceRelay { context, pools: Mutex::default(), scans: Arc::new(Semaphore::new(2)) })
+        Arc::new(SourceRelay { context, pools: Mutex::default(), scans: ScanTurns::default() })
     }
 
     /// A response is in memory up to three times on its way, so all calls of a mirror stay below the copier's budget.

@@ -87,6 +87,14 @@ pub(super) async fn take_intended(
     view: &MirrorView,
     findings: &mut Vec<Finding>,
 ) -> Vec<String> {
+    // Without an authorizer here, no attempt could compare the access.
+    let is_unread =
+        |it: &Finding| it.kind == FindingKind::Unreadable && it.message.contains("this cluster's ACLs");
+    if findings.iter().any(is_unread)
+        && has_code(&AclIndex::read(&Site::direct(client)).await, ErrorCode::SecurityDisabled)
+    {
+        return findings.extract_if(.., |it| is_unread(it)).map(|it| it.message).collect();
+    }
     let is_candidate = |it: &Finding| it.kind == FindingKind::Access && it.topic.is_none();
     if !findings.iter().any(is_candidate) {
         return Vec::new();

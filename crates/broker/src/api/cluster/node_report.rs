@@ -7,6 +7,7 @@ use futures_util::future::join;
 
 use super::{controller_report, hanging_transactions};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
+use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::{Broker, RequestContext};
 use crate::config::Layers;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
@@ -27,7 +28,10 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         ReportQuery::Controller => {}
         ReportQuery::Quorum(problem) => report.conditions = controller_report::check(broker, &problem).await,
         ReportQuery::Metadata => report.metadata = metadata_problems(broker).await,
-        ReportQuery::Conditions => report.conditions = conditions(broker, cx.security()).await,
+        ReportQuery::Conditions => {
+            let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
+            report.conditions = conditions_for(broker, cx.security(), user).await
+        }
         ReportQuery::Transactions(producers) => {
             report = hanging_transactions::search(broker, &producers).await
         }
@@ -44,10 +48,24 @@ pub fn has_controller(broker: &Broker) -> bool {
 
 /// Takes at most 4 s.
 pub async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
+    conditions_for(broker, security, None).await
+}
+
+/// With a `user`, the problems of mirrors name no group that the user may not describe.
+async fn conditions_for(
+    broker: &Broker,
+    security: &NodeSecurity,
+    user: Option<&RequestContext>,
+) -> Conditions {
     let ((mut conditions, mut idle), mirrors) =
         join(broker.replicas.check_conditions(broker.image()), mirror_report(broker)).await;
     match mirrors {
-        Some(report) => crate::admin::health::add_mirrors(&mut conditions, report, broker.clock.now()),
+        Some(mut report) => {
+            if let Some(cx) = user {
+                hide_denied_names(cx, &mut report);
+            }
+            crate::admin::health::add_mirrors(&mut conditions, report, broker.clock.now());
+        }
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
     #[cfg(feature = "schema-registry")]

@@ -2,24 +2,29 @@
 //!
 //! Whatever a mirror's copier skipped is such a gap, so a quick verification needs neither its bookkeeping nor the records.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
+
+use futures_util::future::join_all;
 
 use super::alter_mirror::failed;
 use crate::api::controller_gate::{require_cluster, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
+use crate::env::Clock;
 use crate::env::disk::read_exact_at;
 use crate::replica::{Isolation, Partition, Read};
 use crate::schema::messages::mirror::{DescribeLogGapsRequest, MirrorResponse};
 use crate::schema::mirror::{GAP_QUERIES_MAX, GapQuery, GapScan};
 use crate::security::acl::{Operation, Resource};
 use crate::storage::{FileSlice, WaitsFor};
-use crate::types::{ErrorCode, Ms, Offset};
+use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 
-/// A request ends after this time or this many bytes of the logs, whichever comes first.
+/// The scan of a log directory ends after this time or this many bytes of the logs, whichever comes first.
 const SCAN_MS_MAX: Ms = 1000;
 const SCAN_BYTES_MAX: u64 = 16 << 30;
 const SLICE_BYTES: u32 = 8 << 20;
@@ -56,31 +61,63 @@ async fn run(cx: &RequestContext, request: &DescribeLogGapsRequest) -> Result<Ve
     if !queries.iter().all(|it| cx.authorize(Operation::Read, Resource::Topic(&it.topic))) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
-    let turns = Arc::clone(&cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?.relay.scans);
-    let (replicas, clock) = (Arc::clone(&cx.broker.replicas), Arc::clone(&cx.broker.clock));
-    let scanning = async move {
-        let turn = turns.acquire_owned().await;
-        let scan_all = move || {
-            let (_turn, deadline, mut scanned) = (turn, clock.now() + SCAN_MS_MAX, 0);
-            let scans = queries.iter().map(|query| {
-                let mut scan = Scanner::new(query.offsets.start);
-                let result = replicas.partition(&query.topic, query.partition).and_then(|partition| {
-                    // Each request makes progress, however slow the disk is.
-                    while scan.is_before(query.offsets.end)
-                        && (scanned == 0 || (clock.now() < deadline && scanned < SCAN_BYTES_MAX))
-                    {
-                        scanned += scan.read(&partition, query.offsets.end)?;
-                    }
-                    Ok(())
-                });
-                GapScan { error_code: result.err().map_or(0, ErrorCode::code), ..scan.result }
-            });
-            scans.collect()
+    let distinct: BTreeSet<_> = queries.iter().map(|it| (it.topic.as_str(), it.partition)).collect_btree();
+    if distinct.len() < queries.len() {
+        return Err(invalid_request("The request names a partition twice.".to_owned()));
+    }
+    let turns = &cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?.relay.scans;
+    let (mut results, mut by_dir) = (Vec::new(), BTreeMap::<usize, Vec<Job>>::new());
+    for (at, query) in queries.into_iter().enumerate() {
+        let unscanned = Scanner::new(query.offsets.start).result;
+        let error = match cx.broker.replicas.partition(&query.topic, query.partition) {
+            Ok(partition) => {
+                by_dir.entry(partition.log_dir_index()).or_default().push((at, partition, query.offsets));
+                // This stays if the scan of the directory does not finish.
+                ErrorCode::RequestTimedOut
+            }
+            Err(error) => error,
         };
-        cx.broker.tasks.run_blocking(scan_all).await
-    };
-    let scans = tokio::time::timeout(wait_of(request.timeout_ms), Box::pin(scanning)).await.ok().flatten();
-    scans.ok_or_else(|| ApiError::new(ErrorCode::RequestTimedOut, "A partition is waiting for its disk."))
+        results.push(GapScan { error_code: error.code(), ..unscanned });
+    }
+    let mut scans = Vec::new();
+    for (dir, jobs) in by_dir {
+        let clock = Arc::clone(&cx.broker.clock);
+        let scanning = async move {
+            let turn = turns.take(dir, cx.principal().text()).await;
+            let scan = move || {
+                let _turn = turn;
+                scan_dir(jobs, &*clock)
+            };
+            cx.broker.tasks.run_blocking(scan).await
+        };
+        scans.push(tokio::time::timeout(wait_of(request.timeout_ms), Box::pin(scanning)));
+    }
+    for (at, scan) in join_all(scans).await.into_iter().filter_map(|it| it.ok().flatten()).flatten() {
+        results[at] = scan;
+    }
+    Ok(results)
+}
+
+/// The position of a query in the request, its partition and its offsets.
+type Job = (usize, Arc<Partition>, Range<Offset>);
+
+/// Scans partitions of one log directory. Blocks.
+fn scan_dir(jobs: Vec<Job>, clock: &dyn Clock) -> Vec<(usize, GapScan)> {
+    let (deadline, mut scanned) = (clock.now() + SCAN_MS_MAX, 0);
+    let scans = jobs.into_iter().map(|(at, partition, offsets)| {
+        let mut scan = Scanner::new(offsets.start);
+        // Each request makes progress, however slow the disk is.
+        while scan.is_before(offsets.end)
+            && (scanned == 0 || (clock.now() < deadline && scanned < SCAN_BYTES_MAX))
+        {
+            match scan.read(&partition, offsets.end) {
+                Ok(bytes) => scanned += bytes,
+                Err(error) => return (at, GapScan { error_code: error.code(), ..scan.result }),
+            }
+        }
+        (at, scan.result)
+    });
+    scans.collect()
 }
 
 struct Scanner {

@@ -69,6 +69,20 @@ fn omit_denied(cx: &RequestContext, report: &mut BrokerMirrorReport) {
     }
 }
 
+/// Hides names for a health check, which must still show every problem.
+pub(in crate::api) fn hide_denied_names(cx: &RequestContext, report: &mut BrokerMirrorReport) {
+    for entry in &mut report.mirrors {
+        let Some(sync) = &mut entry.sync else { continue };
+        omit_denied_causes(cx, &entry.mirror.name, sync);
+        omit_denied_skipped_groups(cx, sync);
+        let count = sync.skipped_topics.len();
+        sync.skipped_topics.retain(|topic, _| cx.is_allowed(Operation::Describe, Resource::Topic(topic)));
+        if sync.skipped_topics.len() < count {
+            sync.skipped_topics.insert("*".to_owned(), "the details need Describe on all topics".to_owned());
+        }
+    }
+}
+
 /// The groups that the user may not describe share one entry, so that a switch still reports their topics.
 fn omit_denied_skipped_groups(cx: &RequestContext, sync: &mut SyncStatus) {
     let is_denied = |name: &String, _: &mut _| !cx.is_allowed(Operation::Describe, Resource::Group(name));

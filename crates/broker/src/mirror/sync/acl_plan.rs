@@ -17,7 +17,7 @@ const EVERYONE: &str = "User:*";
 pub(super) struct Scope {
     pub(super) filter: NameMatcher,
     pub(super) mirrored: BTreeSet<String>,
-    /// The mirrored names whose access no longer follows the source.
+    /// The names whose access no longer follows the source.
     pub(super) switched: BTreeSet<String>,
     /// The names in this cluster that the source must not control.
     pub(super) foreign: BTreeSet<String>,
@@ -129,22 +129,99 @@ impl Scope {
     }
 }
 
-/// `owned` has the ACLs that the mirror has added so far.
+/// This cluster's ACLs, and the names that decide which of them its clients keep.
+#[derive(Default)]
+pub(super) struct Local {
+    pub(super) acls: BTreeSet<SourceAcl>,
+    /// The ACLs that the mirror has added or adopted.
+    pub(super) owned: BTreeSet<SourceAcl>,
+    /// The switched topics of all mirrors, also of deleted ones.
+    pub(super) switched_topics: BTreeSet<String>,
+    /// The topics that are not copies in this mirror.
+    pub(super) other_topics: BTreeSet<String>,
+    /// The groups that still follow the source.
+    pub(super) held_groups: BTreeSet<String>,
+}
+
+impl Local {
+    /// The principals with a grant on one of `topics`, for `operation` or else for any.
+    fn users(&self, topics: &BTreeSet<String>, operation: Option<Operation>) -> BTreeSet<String> {
+        let grants = self.acls.iter().filter(|it| is_on(it, ResourceType::Topic) && is_allow(it));
+        grants
+            .filter(|it| operation.is_none_or(|op| [op as i8, Operation::All as i8].contains(&it.operation)))
+            .filter(|it| covers_any(it, topics))
+            .map(|it| it.principal.clone())
+            .collect_btree()
+    }
+
+    fn is_held(&self, acl: &SourceAcl) -> bool {
+        is_on(acl, ResourceType::Group)
+            && prefix(acl).is_none()
+            && self.held_groups.contains(&acl.resource_name)
+    }
+
+    /// The grants that let the clients of switched topics use their transactional ids and groups. They are found by principal,
+    /// because a client may start a new group at any time.
+    fn kept_grants(&self) -> BTreeSet<&SourceAcl> {
+        let [writers, readers] =
+            [Operation::Write, Operation::Read].map(|it| self.users(&self.switched_topics, Some(it)));
+        let is_kept = |acl: &&SourceAcl| {
+            is_on(acl, ResourceType::TransactionalId) && is_for(acl, &writers)
+                || is_on(acl, ResourceType::Group) && is_for(acl, &readers) && !self.is_held(acl)
+        };
+        self.acls.iter().filter(|it| is_allow(it)).filter(is_kept).collect_btree()
+    }
+
+    /// Changes `wanted` so that the kept grants stay, with the denials that limit them now and no others.
+    fn protect_switched_clients(&self, wanted: &mut Vec<SourceAcl>) -> Result<(), String> {
+        let kept = self.kept_grants();
+        let limits_kept = |acl: &&SourceAcl| {
+            !is_allow(acl)
+                && !is_on(acl, ResourceType::Topic)
+                && !self.is_held(acl)
+                && kept.iter().any(|grant| limits(acl, grant))
+        };
+        let new = wanted.iter().filter(|it| !self.acls.contains(*it));
+        let withheld: BTreeSet<SourceAcl> = new.filter(limits_kept).cloned().collect_btree();
+        // Without its denial, a new grant would allow more than it does at the source.
+        let is_unlimited = |acl: &SourceAcl| {
+            is_allow(acl)
+                && !self.acls.contains(acl)
+                && !self.is_held(acl)
+                && withheld.iter().any(|it| limits(it, acl))
+        };
+        wanted.retain(|it| !withheld.contains(it) && !is_unlimited(it));
+        for denial in withheld.iter().filter(|it| is_on(it, ResourceType::Group)) {
+            wanted.extend(narrowed(denial, &self.held_groups));
+            check_count(wanted)?;
+        }
+        wanted.extend(self.owned.iter().filter(|it| kept.contains(*it) || limits_kept(it)).cloned());
+        Ok(())
+    }
+
+    /// The `wanted` grants that exist here and are not the mirror's, if their removal could affect only the mirror's own clients.
+    /// A wildcard may be what this cluster's administrators depend on.
+    pub(super) fn adoptable(&self, wanted: &BTreeSet<SourceAcl>) -> Vec<SourceAcl> {
+        let outsiders = self.users(&self.other_topics, None);
+        let existing = wanted.intersection(&self.acls).filter(|it| !self.owned.contains(*it));
+        let is_safe = |acl: &&SourceAcl| match is_on(acl, ResourceType::Topic) {
+            true => !covers_any(acl, &self.other_topics),
+            false => !is_for(acl, &outsiders),
+        };
+        existing.filter(|it| is_allow(it) && prefix(it) != Some("")).filter(is_safe).cloned().collect()
+    }
+}
+
 pub(super) fn wanted(
     source: &[SourceAcl],
-    owned: &BTreeSet<SourceAcl>,
+    local: &Local,
     topics: &Scope,
     groups: &Scope,
 ) -> Result<BTreeSet<SourceAcl>, String> {
-    let mut wanted = topics.select(ResourceType::Topic, source, owned)?;
+    let mut wanted = topics.select(ResourceType::Topic, source, &local.owned)?;
     // A mirror has no filter for transactional ids, so it takes those of the principals that use its topics.
     let grants = wanted.iter().filter(|it| is_allow(it));
-    let users: BTreeSet<String> = grants.clone().map(|it| it.principal.clone()).collect_btree();
-    let writes = grants.filter(|it| [Operation::Write as i8, Operation::All as i8].contains(&it.operation));
-    let switched_writers: BTreeSet<String> = writes
-        .filter(|it| topics.is_switched(it) || narrowed(it, &topics.switched).next().is_some())
-        .map(|it| it.principal.clone())
-        .collect_btree();
+    let users: BTreeSet<String> = grants.map(|it| it.principal.clone()).collect_btree();
     let transactional = source.iter().filter(|it| is_on(it, ResourceType::TransactionalId));
     let allows_everyone = transactional.clone().any(|it| is_allow(it) && it.principal == EVERYONE);
     wanted.extend(
@@ -152,31 +229,58 @@ pub(super) fn wanted(
             .filter(|it| it.principal == EVERYONE || is_for(it, &users) || (allows_everyone && !is_allow(it)))
             .cloned(),
     );
-    // The producers of a switched topic keep their transactional ids, and with them the denials that limit those.
-    let copied = owned.iter().filter(|it| is_on(it, ResourceType::TransactionalId));
-    let kept = copied.clone().filter(|it| is_allow(it) && is_for(it, &switched_writers));
-    let keepers: BTreeSet<String> = kept.clone().map(|it| it.principal.clone()).collect_btree();
-    wanted.extend(kept.chain(copied.filter(|it| !is_allow(it) && is_for(it, &keepers))).cloned());
-    wanted.extend(groups.select(ResourceType::Group, source, owned)?);
+    wanted.extend(groups.select(ResourceType::Group, source, &local.owned)?);
+    local.protect_switched_clients(&mut wanted)?;
     // An operation of a later Kafka has no effect here.
     Ok(wanted.into_iter().filter(|it| Operation::from_code(it.operation).is_some()).collect_btree())
 }
 
 /// The copied grants on patterns that now reach beyond the mirror, and the narrower ACLs that replace them. This needs no source.
 pub(super) fn too_wide(
-    owned: &BTreeSet<SourceAcl>,
+    local: &Local,
     topics: &Scope,
     groups: &Scope,
 ) -> Result<(Vec<SourceAcl>, Vec<SourceAcl>), String> {
-    let (mut wide, mut replacements) = (Vec::new(), Vec::new());
+    let (mut wide, mut replacements, kept) = (Vec::new(), Vec::new(), local.kept_grants());
     for (kind, scope) in [(ResourceType::Topic, topics), (ResourceType::Group, groups)] {
-        for acl in owned.iter().filter(|it| is_on(it, kind) && is_allow(it) && !scope.contains(it)) {
+        let names = &scope.mirrored | &scope.switched;
+        let grants = local.owned.iter().filter(|it| is_on(it, kind) && is_allow(it));
+        for acl in grants.filter(|it| !scope.contains(it) && !scope.is_switched(it) && !kept.contains(*it)) {
             wide.push(acl.clone());
-            replacements.extend(narrowed(acl, &scope.mirrored));
+            replacements.extend(narrowed(acl, &names).filter(|it| !local.acls.contains(it)));
             check_count(&replacements)?;
         }
     }
     Ok((wide, replacements))
+}
+
+/// True if `acl` grants access to one of `topics`.
+pub(super) fn opens_any(acl: &SourceAcl, topics: &BTreeSet<String>) -> bool {
+    is_allow(acl) && is_on(acl, ResourceType::Topic) && covers_any(acl, topics)
+}
+
+fn covers_any(acl: &SourceAcl, names: &BTreeSet<String>) -> bool {
+    match prefix(acl) {
+        Some(prefix) => starting_with(names, prefix).next().is_some(),
+        None => names.contains(&acl.resource_name),
+    }
+}
+
+/// True if `denial` can take away something that `grant` allows.
+fn limits(denial: &SourceAcl, grant: &SourceAcl) -> bool {
+    let covers = |one: &SourceAcl, other: &SourceAcl| match prefix(one) {
+        Some(start) => prefix(other).unwrap_or(&other.resource_name).starts_with(start),
+        None => one.resource_name == other.resource_name,
+    };
+    let (all, describe) = (Operation::All as i8, Operation::Describe as i8);
+    denial.resource_type == grant.resource_type
+        && share_principal(denial, grant)
+        && (grant.operation == all || [grant.operation, all, describe].contains(&denial.operation))
+        && (covers(denial, grant) || covers(grant, denial))
+}
+
+fn share_principal(one: &SourceAcl, other: &SourceAcl) -> bool {
+    one.principal == other.principal || one.principal == EVERYONE || other.principal == EVERYONE
 }
 
 fn check_count(acls: &[SourceAcl]) -> Result<(), String> {
@@ -201,7 +305,7 @@ fn narrowed<'a>(acl: &'a SourceAcl, names: &'a BTreeSet<String>) -> impl Iterato
 
 /// True if both ACLs are on patterns, and can apply to the same name and principal.
 fn overlap(one: &SourceAcl, other: &SourceAcl) -> bool {
-    (one.principal == other.principal || one.principal == EVERYONE || other.principal == EVERYONE)
+    share_principal(one, other)
         && prefix(one).zip(prefix(other)).is_some_and(|(a, b)| a.starts_with(b) || b.starts_with(a))
 }
 
@@ -260,7 +364,37 @@ mod tests {
     }
 
     fn plan(topics: &Scope, source: &str, owned: &str) -> BTreeSet<SourceAcl> {
-        wanted(&Vec::from_iter(acls(source)), &acls(owned), topics, &scope("g.*", ["g1 *", "", ""])).unwrap()
+        let switched_topics = topics.switched.clone();
+        let local = Local { acls: acls(owned), owned: acls(owned), switched_topics, ..Local::default() };
+        wanted(&Vec::from_iter(acls(source)), &local, topics, &scope("g.*", ["g1 *", "", ""])).unwrap()
+    }
+
+    #[test]
+    fn a_new_denial_does_not_stop_the_clients_of_a_switched_topic() {
+        let (topics, owned) = (scope(".*", ["moved", "moved", ""]), "+Ta:moved +Xa:tx +Ga:g>");
+        let fenced = plan(&topics, "+Xa:tx -Xa:tx -Xa:other -G*:g> +Gb:g2", owned);
+        assert_eq!(fenced, acls("+Ta:moved +Xa:tx -Xa:other +Ga:g>"));
+    }
+
+    #[test]
+    fn the_readers_of_another_mirrors_switched_topic_keep_their_groups_despite_the_filter() {
+        let local = Local {
+            acls: acls("+Ta:moved +Ga:g> +Ga:held +Gb:g>"),
+            owned: acls("+Ga:g> +Ga:held +Gb:g>"),
+            switched_topics: ["moved".to_owned()].into(),
+            held_groups: ["held".to_owned()].into(),
+            ..Local::default()
+        };
+        let (topics, groups) = (scope("other", ["", "", "moved"]), scope("held", ["held", "", "g1"]));
+        assert_eq!(wanted(&[], &local, &topics, &groups).unwrap(), acls("+Ga:g>"));
+        assert_eq!(too_wide(&local, &topics, &groups).unwrap().0, Vec::from_iter(acls("+Gb:g>")));
+    }
+
+    #[test]
+    fn only_grants_that_no_other_client_needs_are_adopted() {
+        let all = acls("+Ta:app> +Ga:g1 -Ta:app1 +Tb:own> +Gb:g2 +Xb:tx +Tc:*");
+        let local = Local { acls: all.clone(), other_topics: ["own1".to_owned()].into(), ..Local::default() };
+        assert_eq!(local.adoptable(&all), Vec::from_iter(acls("+Ta:app> +Ga:g1")));
     }
 
     #[test]

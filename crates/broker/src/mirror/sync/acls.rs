@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::acl_plan::{self, ACLS_MAX, Scope, is_allow};
+use super::acl_plan::{self, ACLS_MAX, Local, Scope, is_allow};
 use super::source_reads::{Listing, ask};
 use super::{MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
@@ -15,8 +15,8 @@ use crate::metadata::MetadataImage;
 use crate::metadata::acls::Acl;
 use crate::mirror::source::printable;
 use crate::schema::api::DescribeAclsRequest;
-use crate::schema::mirror::{BrokerChange, Mirror, NameFilter, SourceAcl};
-use crate::types::ErrorCode;
+use crate::schema::mirror::{BrokerChange, GroupLocation, Mirror, NameFilter, SourceAcl};
+use crate::types::{CollectBTree, ErrorCode};
 
 const ACLS_PER_COMMAND: usize = 1000;
 /// For the resource name, the principal and the host together.
@@ -25,38 +25,49 @@ const ANY: i8 = 1;
 /// Bounds the rate of scans while the metadata keeps changing.
 const NARROWING_PAUSE: Duration = Duration::from_millis(500);
 
+#[derive(Clone, Copy)]
+enum Change {
+    Add,
+    /// Makes existing ACLs the mirror's own.
+    Adopt,
+    Remove,
+}
+
 impl MirrorCoordinator {
     /// `obsolete` has the copied ACLs that the last round did not find. One stale response must not revoke a right.
+    ///
+    /// Returns false if a grant that awaits its removal would open one of the topics that have no copy yet.
     pub(super) async fn sync_acls(
         &self,
         client: &AdminClient,
         listing: &Listing,
         obsolete: &mut BTreeSet<SourceAcl>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let earlier = std::mem::take(obsolete);
         let mirror = self.context.image().mirror(&self.mirror);
         let Some(mirror) = mirror.filter(|it| it.options.copy_acls && it.new_topics.is_some()) else {
-            return Ok(());
+            return Ok(true);
         };
         let source = read(client).await?;
         let image = self.context.image();
-        let owned = BTreeSet::from_iter(image.mirrored_acls(&self.mirror));
-        let (mut topics, groups) = self.scopes(&image, &mirror)?;
+        let (mut topics, groups, local) = self.scopes(&image, &mirror)?;
         let is_upcoming =
             |name: &&String| topics.filter.selects_topic(name) && image.topics().get(name).is_none();
-        let upcoming: Vec<String> = listing.topics.keys().filter(is_upcoming).cloned().collect();
-        topics.mirrored.extend(upcoming);
-        let wanted = acl_plan::wanted(&source, &owned, &topics, &groups)?;
-        *obsolete = &owned - &wanted;
+        let upcoming: BTreeSet<String> = listing.topics.keys().filter(is_upcoming).cloned().collect_btree();
+        topics.mirrored.extend(upcoming.iter().cloned());
+        let wanted = acl_plan::wanted(&source, &local, &topics, &groups)?;
+        *obsolete = &local.owned - &wanted;
         let (new_allows, new_denies): (Vec<_>, Vec<_>) =
-            wanted.into_iter().filter(|it| !image.acls().contains(&Acl::from(it))).partition(is_allow);
+            wanted.difference(&local.acls).cloned().partition(is_allow);
         let (old_allows, old_denies): (Vec<_>, Vec<_>) =
             obsolete.intersection(&earlier).cloned().partition(is_allow);
         // Access widens only after every restriction is in place.
-        let denied = self.change_acls(&new_denies, true).await;
-        denied.and(self.change_acls(&old_allows, false).await)?;
-        let allowed = self.change_acls(&new_allows, true).await;
-        allowed.and(self.change_acls(&old_denies, false).await)
+        let denied = self.change_acls(&new_denies, Change::Add).await;
+        denied.and(self.change_acls(&old_allows, Change::Remove).await)?;
+        let allowed = self.change_acls(&new_allows, Change::Add).await;
+        allowed.and(self.change_acls(&old_denies, Change::Remove).await)?;
+        self.change_acls(&local.adoptable(&wanted), Change::Adopt).await?;
+        Ok(!obsolete.difference(&earlier).any(|it| acl_plan::opens_any(it, &upcoming)))
     }
 
     /// A new topic or a new filter can put a name outside the mirror under a copied grant, also while the source is down.
@@ -86,23 +97,35 @@ impl MirrorCoordinator {
     }
 
     async fn narrow_acls(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(), String> {
-        let (topics, groups) = self.scopes(image, mirror)?;
-        let owned = BTreeSet::from_iter(image.mirrored_acls(&self.mirror));
-        let (wide, replacements) = acl_plan::too_wide(&owned, &topics, &groups)?;
-        self.change_acls(&replacements, true).await?;
-        self.change_acls(&wide, false).await
+        let (topics, groups, local) = self.scopes(image, mirror)?;
+        let (wide, replacements) = acl_plan::too_wide(&local, &topics, &groups)?;
+        self.change_acls(&replacements, Change::Add).await?;
+        self.change_acls(&wide, Change::Remove).await
     }
 
-    fn scopes(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(Scope, Scope), String> {
+    fn scopes(&self, image: &MetadataImage, mirror: &Mirror) -> Result<(Scope, Scope, Local), String> {
         let (mut topics, mut groups) =
             (Scope::new(mirror.options.topics.compile()?), Scope::new(mirror.options.groups.compile()?));
+        let mut local = Local {
+            acls: image.acls().iter().map(|(_, acl)| source_form(acl)).collect_btree(),
+            owned: BTreeSet::from_iter(image.mirrored_acls(&self.mirror)),
+            ..Local::default()
+        };
         // An ACL on `*` covers the internal topics, which also hold the state of the groups outside the mirror.
         if mirror.options.groups != NameFilter::default() {
             topics.foreign.extend(INTERNAL_TOPICS.map(str::to_owned));
         }
+        let mut switching_mirrors = BTreeSet::new();
         for topic in image.topics().iter().filter(|it| !INTERNAL_TOPICS.contains(&&*it.name)) {
-            let name = topic.name.to_string();
-            match image.mirrored_topic(topic.id) {
+            let (name, entry) = (topic.name.to_string(), image.mirrored_topic(topic.id));
+            if let Some(entry) = entry.as_ref().filter(|it| !it.state.is_copy()) {
+                local.switched_topics.insert(name.clone());
+                switching_mirrors.insert(entry.mirror.clone());
+            }
+            if !entry.as_ref().is_some_and(|it| self.owns(it) && it.state.is_copy()) {
+                local.other_topics.insert(name.clone());
+            }
+            match entry {
                 Some(entry) if self.owns(&entry) => {
                     topics.switched.extend((!entry.state.is_copy()).then(|| name.clone()));
                     topics.mirrored.insert(name);
@@ -111,24 +134,57 @@ impl MirrorCoordinator {
                 _ => _ = topics.foreign.insert(name),
             }
         }
-        let tracked = image.mirrored_groups(&self.mirror).into_iter().map(|it| it.0);
-        (groups.mirrored, groups.foreign) = tracked.partition(|name| groups.filter.matches(name));
-        groups.switched = &self.groups.local_readers_of(&topics.switched) & &groups.mirrored;
-        Ok((topics, groups))
+        // The group sync starts without knowledge of what a group reads. So a group that has moved counts as switched, unless it is
+        // known to read only copies.
+        let reads_only_copies =
+            &self.groups.local_readers_of(&topics.mirrored) - &self.groups.local_readers_of(&topics.switched);
+        for name in &switching_mirrors {
+            let moved = image.mirrored_groups(name).into_iter().filter(|it| it.1 == GroupLocation::Local);
+            let moved = moved.map(|it| it.0);
+            groups
+                .switched
+                .extend(moved.filter(|it| *name != self.mirror || !reads_only_copies.contains(it)));
+        }
+        for (name, location) in image.mirrored_groups(&self.mirror) {
+            if !groups.filter.matches(&name) {
+                groups.foreign.insert(name);
+                continue;
+            }
+            if location == GroupLocation::Source && !groups.switched.contains(&name) {
+                local.held_groups.insert(name.clone());
+            }
+            groups.mirrored.insert(name);
+        }
+        Ok((topics, groups, local))
     }
 
-    async fn change_acls(&self, acls: &[SourceAcl], adds: bool) -> Result<(), String> {
+    async fn change_acls(&self, acls: &[SourceAcl], change: Change) -> Result<(), String> {
         let mut rejected = Reasons::new();
         for acls in acls.chunks(ACLS_PER_COMMAND) {
-            let (add, remove) = if adds { (acls.to_vec(), Vec::new()) } else { (Vec::new(), acls.to_vec()) };
+            let (verb, add, remove) = match change {
+                Change::Add => ("added", acls.to_vec(), Vec::new()),
+                Change::Adopt => ("adopted", acls.to_vec(), Vec::new()),
+                Change::Remove => ("removed", Vec::new(), acls.to_vec()),
+            };
             let mut result = self.context.alter(&self.mirror, BrokerChange::Acls { add, remove }).await?;
             for acl in result.changed {
-                let (verb, acl) = (if adds { "added" } else { "removed" }, printable(&acl));
-                tracing::info!("Mirror {} {verb} an {acl}", self.mirror);
+                tracing::info!("Mirror {} {verb} an {}", self.mirror, printable(&acl));
             }
             rejected.append(&mut result.rejected);
         }
         expect_none(rejected)
+    }
+}
+
+fn source_form(acl: &Acl) -> SourceAcl {
+    SourceAcl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.to_string(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.to_string(),
+        host: acl.host.to_string(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
     }
 }
 

@@ -81,9 +81,15 @@ impl MirrorCoordinator {
             Some(Ok((client, listing))) => {
                 let stored = self.store_brokers(mirror, client).await;
                 // A new topic must not be readable before its ACLs are in place.
-                acls = self.sync_acls(client, listing, &mut history.obsolete_acls).await;
-                let added = stored.and(self.add_new_topics(client, listing).await);
-                topics = added.and(self.update_copies(client, listing, &copies).await);
+                let synced = self.sync_acls(client, listing, &mut history.obsolete_acls).await;
+                let added = if synced == Ok(true) {
+                    self.add_new_topics(client, listing).await
+                } else {
+                    self.skip_new_topics(listing);
+                    Ok(())
+                };
+                acls = synced.map(drop);
+                topics = stored.and(added).and(self.update_copies(client, listing, &copies).await);
                 if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
                     history.users_failed_at =
                         self.find_missing_users(client).await.err().map(|_| Instant::now());
@@ -110,6 +116,16 @@ impl MirrorCoordinator {
         }
         self.record("sync topics", topics);
         self.record("sync ACLs", acls);
+    }
+
+    /// Reports the selected topics that wait for the ACL sync.
+    fn skip_new_topics(&self, listing: &Listing) {
+        let image = self.context.image();
+        let has_copy =
+            |name: &str| image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| self.owns(&it));
+        let new = listing.topics.keys().filter(|it| image.mirror_selects(&self.mirror, it) && !has_copy(it));
+        let skipped = new.take(LISTED_MAX).map(|it| (it.clone(), "the ACLs are not synced".to_owned()));
+        self.findings.lock().skipped_topics = skipped.collect_btree();
     }
 
     async fn list_source(&self) -> Result<(Arc<AdminClient>, Listing), SourceError> {

@@ -123,8 +123,19 @@ impl GroupCheck<'_> {
             // In this order, a group that has moved is never behind the offsets that it has copied back.
             let mut wanted = committed(self.source, &theirs, names).await?;
             let mut actual = committed(self.copy, &ours, names).await?;
+            // A broker checks the right to a group before it looks for it, so this also protects the names that only the source has.
+            let unlisted: Vec<&str> = names.iter().copied().filter(|it| !ours.contains_key(*it)).collect();
+            if !unlisted.is_empty() {
+                let probed = Box::pin(committed_at(self.copy, Target::Any, &unlisted)).await?;
+                actual.extend(probed.into_iter().filter(|it| it.1.as_ref().is_err_and(is_denial)));
+            }
             for &name in names {
+                let is_hidden = actual.get(name).is_some_and(|it| it.as_ref().is_err_and(is_denial));
                 let mut wanted = match wanted.remove(name).unwrap_or(Ok(Offsets::new())) {
+                    Err(error) if is_hidden && !error.is_retriable() => {
+                        state.hidden.insert(name.to_owned());
+                        continue;
+                    }
                     Err(error) if !error.is_retriable() => {
                         state.unreadable.insert(name.to_owned(), error);
                         continue;
@@ -137,13 +148,11 @@ impl GroupCheck<'_> {
                 if wanted.is_empty() {
                     continue;
                 }
-                let actual = match actual.remove(name).unwrap_or(Ok(Offsets::new())) {
-                    Err(error) if is_denial(&error) => {
-                        state.hidden.insert(name.to_owned());
-                        continue;
-                    }
-                    actual => actual?,
-                };
+                if is_hidden {
+                    state.hidden.insert(name.to_owned());
+                    continue;
+                }
+                let actual = actual.remove(name).unwrap_or(Ok(Offsets::new()))?;
                 state.readers.insert(name.to_owned());
                 let (has_moved, is_active) =
                     (self.moved.contains(name), ours.get(name).is_some_and(|it| it.has_members));
