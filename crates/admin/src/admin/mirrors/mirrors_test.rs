@@ -120,6 +120,7 @@ fn a_promotion_waits_for_lag_producers_and_groups() {
     }
     let mut view = with(copied(1, 100));
     view.sync.as_mut().unwrap().groups.push(GroupStatus {
+        unmoved_partitions: Default::default(),
         group: "billing".to_owned(),
         location: GroupLocation::Source,
         topics: vec!["orders".to_owned()],

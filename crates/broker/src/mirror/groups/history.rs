@@ -1,13 +1,14 @@
 //! Compares each read of a group with the previous one, to find where its clients work (pure).
 //!
 //! OffsetFetch returns no commit times, so only a change shows that a client works at the source. A new mirror coordinator starts
-//! without this history. It then replaces no offset that may have been committed here, and reports it if the source's is ahead.
+//! without this history. It then replaces no offset that was committed here, and reports it if the source's is ahead.
+//! Copied offsets need no history, because the group coordinator stores their origin.
 
 use std::collections::BTreeMap;
 
 use super::plan::get;
 use super::source_groups::SourceGroup;
-use crate::coordinator::group::mirror::rpc::{LocalGroup, StoredOffset, UnheldGroup};
+use crate::coordinator::group::mirror::rpc::LocalGroup;
 use crate::types::{Ms, Offset, PartitionIndex, TopicId};
 
 /// How long a commit without members shows a running consumer. This is twice the default `auto.commit.interval.ms`.
@@ -25,26 +26,9 @@ pub(super) struct GroupHistory {
 struct PartitionHistory {
     source_offset: Offset,
     local_version: Option<Offset>,
-    /// The last offset that the mirror has sent, or found equal to the source's.
-    copied: Option<Offset>,
     follows: bool,
-}
-
-impl PartitionHistory {
-    /// True if the source's `offset` is newer than the `local` one. A local commit is never lowered.
-    fn still_follows(
-        self,
-        group: &UnheldGroup,
-        local: StoredOffset,
-        offset: Offset,
-        is_committed: bool,
-    ) -> bool {
-        if self.local_version == Some(local.version) {
-            self.follows || (group.has_followed && is_committed && offset > local.offset)
-        } else {
-            self.follows && self.copied == Some(local.offset)
-        }
-    }
+    /// True if the source's offset was lowered after the last local commit.
+    is_rewound: bool,
 }
 
 impl GroupHistory {
@@ -62,10 +46,8 @@ impl GroupHistory {
         let needs_history = local.unheld.is_some() || source.members == 0;
         for (&topic, positions) in source.offsets.iter().filter(|_| needs_history) {
             let adopts = local.unheld.as_ref().is_some_and(|group| {
-                let follows =
-                    |index: &PartitionIndex| before.get(&(topic, *index)).is_some_and(|it| it.follows);
-                group.has_followed
-                    || local.members == 0 && group.offsets.get(&topic).is_none_or(|it| it.keys().all(follows))
+                let is_unused = group.offsets.get(&topic).is_none_or(|it| it.values().all(|it| it.is_copied));
+                group.has_followed || (local.members == 0 && is_unused)
             });
             for (&index, position) in positions {
                 let (offset, earlier) = (position.offset, before.remove(&(topic, index)));
@@ -73,18 +55,24 @@ impl GroupHistory {
                 let is_written_back = writes_back(topic) && stored.is_some_and(|it| offset <= it.offset);
                 let is_committed = earlier.is_some_and(|it| it.source_offset != offset) && !is_written_back;
                 has_commit |= is_committed;
+                let local_version = stored.map(|it| it.version);
+                let unchanged = earlier.filter(|it| it.local_version == local_version);
                 let follows = match local.unheld.as_ref().zip(stored) {
                     None => adopts,
+                    Some((_, stored)) if stored.is_copied => true,
                     Some((group, stored)) => {
-                        (stored.is_copied && offset >= stored.offset)
-                            || earlier.is_some_and(|it| it.still_follows(group, stored, offset, is_committed))
+                        // A local commit is never lowered. It is given up once the source has the same offset, or has passed it.
+                        let is_passed =
+                            offset > stored.offset && unchanged.is_some_and(|it| it.follows || is_committed);
+                        group.has_followed && (offset == stored.offset || is_passed)
                     }
                 };
-                let copied = earlier.and_then(|it| it.copied);
-                let local_version = stored.map(|it| it.version);
+                let is_rewound = !follows
+                    && unchanged
+                        .is_some_and(|it| it.is_rewound || (is_committed && offset < it.source_offset));
                 self.partitions.insert(
                     (topic, index),
-                    PartitionHistory { source_offset: offset, local_version, copied, follows },
+                    PartitionHistory { source_offset: offset, local_version, follows, is_rewound },
                 );
             }
         }
@@ -102,10 +90,8 @@ impl GroupHistory {
         self.partitions.get(&(topic, index)).is_some_and(|it| it.follows)
     }
 
-    pub(super) fn record_copied(&mut self, topic: TopicId, index: PartitionIndex, offset: Offset) {
-        if let Some(partition) = self.partitions.get_mut(&(topic, index)) {
-            assert!(partition.follows, "only an offset that follows the source is copied");
-            partition.copied = Some(offset);
-        }
+    /// True if the local commit is older than a rewind at the source.
+    pub(super) fn is_rewound(&self, topic: TopicId, index: PartitionIndex) -> bool {
+        self.partitions.get(&(topic, index)).is_some_and(|it| it.is_rewound)
     }
 }

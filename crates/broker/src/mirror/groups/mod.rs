@@ -136,6 +136,7 @@ impl GroupSync {
             source_members: 0,
             local_members: 0,
             clamped_partitions: 0,
+            unmoved_partitions: BTreeMap::new(),
             error: Some(SHARE_GROUP.to_owned()),
         }));
         let image = self.context.image();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::history::GroupHistory;
 use super::source_groups::{SourceEnds, SourceGroup};
 use crate::coordinator::group::mirror::rpc::{
-    ByPartition, GroupWrite, LocalGroup, OffsetsWrite, Position, UnheldGroup,
+    ByPartition, GroupWrite, LocalGroup, OffsetsWrite, Position, StoredOffset, UnheldGroup,
 };
 use crate::coordinator::group::mirror::{Accuracy, GroupMirror, MirrorPhase};
 use crate::metadata::{MetadataImage, Partition};
@@ -33,8 +33,10 @@ pub(super) struct GroupPlan {
     pub(super) clamped: u32,
     /// True if the copy has yet to reach one of those offsets. It never reaches one beyond the end of the source's log.
     is_behind: bool,
-    /// The topics where the source is ahead, and whose offsets are not copied because clients have used the group here.
+    /// The topics whose offsets differ from the source's, and are not copied because clients have used the group here.
     pub(super) stale: BTreeSet<TopicId>,
+    /// The partitions of a group that is not held in which the local offset must not be ahead of the source's.
+    pub(super) unmoved: BTreeMap<TopicId, Vec<PartitionIndex>>,
     /// The topics with an offset that cannot be decided now, and the reason.
     pub(super) undecided: BTreeMap<TopicId, &'static str>,
 }
@@ -66,6 +68,11 @@ fn position_at(offset: Offset, wanted: &Position, partition: &Partition) -> Posi
     // A Java consumer ignores metadata whose leader epoch is below that of its committed offset.
     let has_epoch = offset == wanted.offset && (0..partition.leader_epoch).contains(&wanted.epoch);
     Position { offset, epoch: if has_epoch { wanted.epoch } else { -1 }, ..wanted.clone() }
+}
+
+/// True if the local offset is the progress of the source's group in this cluster. Any other offset above the source's skips records.
+fn may_be_ahead(group: &UnheldGroup, stored: &StoredOffset, is_rewound: bool) -> bool {
+    group.has_followed && !stored.is_copied && !is_rewound
 }
 
 impl Planner<'_> {
@@ -136,7 +143,7 @@ impl Planner<'_> {
         &self,
         local: &LocalGroup,
         source: Option<&SourceGroup>,
-        history: &mut GroupHistory,
+        history: &GroupHistory,
     ) -> GroupPlan {
         let (mut plan, topics) = (GroupPlan::default(), self.topics(local, source));
         let held = local.state.as_ref().filter(|it| it.is_following());
@@ -144,7 +151,15 @@ impl Planner<'_> {
             .filter(|it| !it.topics.is_empty())
             .is_some_and(|it| local.may_follow || self.returns(local, it, &topics));
         if held.is_none() && !begins {
-            if let Some((group, source)) = local.unheld.as_ref().zip(source) {
+            let Some(group) = &local.unheld else { return plan };
+            for (topic, index, stored) in each(&group.offsets) {
+                if self.state(topic).is_some_and(TopicState::is_copy)
+                    && !may_be_ahead(group, stored, history.is_rewound(topic, index))
+                {
+                    plan.unmoved.entry(topic).or_default().push(index);
+                }
+            }
+            if let Some(source) = source {
                 self.copy_unheld(group, source, history, &mut plan);
             }
             return plan;
@@ -260,7 +275,7 @@ impl Planner<'_> {
         &self,
         local: &UnheldGroup,
         source: &SourceGroup,
-        history: &mut GroupHistory,
+        history: &GroupHistory,
         plan: &mut GroupPlan,
     ) {
         plan.undecided.extend(source.unstable.iter().map(|it| (*it, UNSTABLE)));
@@ -269,7 +284,12 @@ impl Planner<'_> {
             let (stored, source_end) =
                 (get(&local.offsets, topic, index), self.source_end_below(topic, index, wanted.offset));
             if !history.follows(topic, index) || (stored.is_some() && local.subscribed.contains(&topic)) {
-                if source_end.is_none() && stored.is_none_or(|it| it.offset < wanted.offset) {
+                let log_start = get(self.bounds, topic, index).map_or(0, |it| it.0);
+                let skips = |it: &StoredOffset| {
+                    it.offset > wanted.offset.max(log_start)
+                        && !may_be_ahead(local, it, history.is_rewound(topic, index))
+                };
+                if source_end.is_none() && stored.is_none_or(|it| it.offset < wanted.offset || skips(it)) {
                     plan.stale.insert(topic);
                 }
                 continue;
@@ -287,8 +307,8 @@ impl Planner<'_> {
                 continue;
             };
             plan.clamped += u32::from(offset < wanted.offset);
-            history.record_copied(topic, index, offset);
-            if stored.is_none_or(|it| it.offset != offset) {
+            // An equal local commit is rewritten as a copy, so that it follows the source after a coordinator change too.
+            if stored.is_none_or(|it| it.offset != offset || !it.is_copied) {
                 let replaced = (stored.map(|it| it.version), position_at(offset, wanted, partition));
                 offsets.entry(topic).or_default().insert(index, replaced);
             }
@@ -311,6 +331,11 @@ impl Planner<'_> {
             || local.unheld.as_ref().is_some_and(|it| it.has_moved);
         if !has_moved || source.members > 0 || source.coordinator.is_none() || !source.unstable.is_empty() {
             return offsets;
+        }
+        for (topic, index, copy) in local.unheld.iter().flat_map(|it| each(&it.offsets)) {
+            if let Some(last) = agreed.get_mut(&(topic, index)).filter(|_| copy.is_copied) {
+                *last = copy.offset;
+            }
         }
         for (topic, index, here) in each(&local.offsets).filter(|it| self.is_forwarding(it.0)) {
             let there = get(&source.offsets, topic, index).map(|it| it.offset);

@@ -44,7 +44,7 @@ fn written(
     // The source's log ends at offset 200.
     let source_ends = [(TOPIC, vec![Some(200)])].into();
     let planner = Planner { mirror: "dr", image: &image(topic), bounds: &bounds, source_ends: &source_ends };
-    let plan = planner.plan(local, source, &mut GroupHistory::default());
+    let plan = planner.plan(local, source, &GroupHistory::default());
     plan.write.map(|it| (it.state.phase, it.state.accuracy, it.offsets))
 }
 
@@ -186,9 +186,10 @@ impl Unheld {
             bounds: &bounds,
             source_ends: &SourceEnds::new(),
         };
-        let plan = planner.plan(&local, Some(&source), &mut self.history);
+        let plan = planner.plan(&local, Some(&source), &self.history);
         if let Some(write) = plan.offsets_write {
             self.commit(write.offsets[&TOPIC][&0].1.offset);
+            self.stored = self.stored.map(|it| StoredOffset { is_copied: true, ..it });
         }
         (self.stored.map(|it| it.offset), !plan.stale.is_empty(), source.has_committer)
     }
@@ -226,4 +227,37 @@ fn a_group_that_only_shares_its_name_gets_no_offset_on_a_topic_that_it_reads() {
     assert_eq!([40, 50].map(|it| group.round(it).0), [Some(40), Some(50)]);
     group.commit(51);
     assert_eq!([50, 60, 70].map(|it| group.round(it).0), [Some(51); 3]);
+}
+
+#[test]
+fn a_copied_offset_follows_a_rewind_without_history() {
+    for has_followed in [true, false] {
+        let mut group = Unheld::new(has_followed);
+        group.round(90);
+        group.history = GroupHistory::default();
+        assert_eq!(group.round(20), (Some(20), false, false));
+        group.is_subscribed = true;
+        assert_eq!(group.round(10), (Some(20), true, true));
+    }
+}
+
+#[test]
+fn a_local_commit_that_the_source_has_too_follows_it_again() {
+    let mut group = Unheld::new(true);
+    group.commit(60);
+    group.round(60);
+    group.history = GroupHistory::default();
+    assert_eq!(group.round(20), (Some(20), false, false));
+}
+
+#[test]
+fn a_local_commit_ahead_of_the_source_is_reported_unless_it_is_progress() {
+    let mut namesake = Unheld::new(false);
+    namesake.commit(90);
+    assert_eq!([20, 90].map(|it| namesake.round(it).1), [true, false]);
+    let mut moved = Unheld::new(true);
+    moved.commit(90);
+    assert_eq!([50, 20, 30].map(|it| moved.round(it).1), [false, true, true]);
+    moved.commit(95);
+    assert_eq!(moved.round(30), (Some(95), false, true));
 }

@@ -19,7 +19,7 @@ const BATCH_GROUPS: usize = 500;
 const CONCURRENT_BATCHES: usize = 8;
 const OWN_GROUP: &str =
     "this cluster has its own group of that name. To copy the source's offsets, delete the group here";
-const STALE: &str = "its offsets at the source are ahead, and are not copied because it was also used here. To copy them, \
+const STALE: &str = "its offsets at the source differ, and are not copied because it was also used here. To copy them, \
                      stop it here and run `ottla groups delete-offsets`";
 
 pub(super) struct Round<'a> {
@@ -219,6 +219,7 @@ impl SyncedGroup<'_> {
             source_members,
             local_members: local.members,
             clamped_partitions: plan.clamped,
+            unmoved_partitions: plan.unmoved,
             error: failure
                 .or(write_back_error)
                 .or(conflict.or(delay).map(str::to_owned))

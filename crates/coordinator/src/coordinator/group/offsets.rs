@@ -319,7 +319,7 @@ pub(super) fn expire(
         for (&index, offset) in partitions {
             // Whoever commits without being a member may do so long after the last one has left.
             let since = left_at.map_or(offset.commit_timestamp, |at| at.max(offset.commit_timestamp));
-            let expired = match offset.expire_timestamp {
+            let expired = match super::mirror::origin::expiry(offset) {
                 Some(at) => now >= at,
                 None => now.saturating_sub(since) >= config.offsets_retention_ms,
             };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::command::Refusal;
 use super::consumer::ConsumerRecord;
 use super::control::state::{self as control, CONTROL_TOPIC, Control};
+use super::mirror::origin;
 use super::mirror::state::{self as mirror, MIRROR_TOPIC};
 use super::share::ShareGroupRecord;
 use super::state::{ClassicMetadata, CommittedOffset, GroupId, MemberMetadata};
@@ -104,18 +105,24 @@ impl LogRecord for GroupRecord {
                 offset.as_ref().map(offset_value),
             ),
         };
-        Ok(record.encode_to(out)?)
+        let value_at = record.encode_to(out)?;
+        if let GroupRecord::Offset { offset: Some(offset), .. } = self
+            && origin::is_copied(offset)
+        {
+            origin::append_mark(out, offset.topic_id);
+        }
+        Ok(value_at)
     }
 
     fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<Option<GroupRecord>, Unreadable> {
         use wire::GroupRecord as Wire;
         let record = wire::GroupRecord::decode(key.ok_or(Unreadable::NoKey)?, value)?;
         Ok(match record {
-            Wire::OffsetCommit(key, value) => Some(GroupRecord::Offset {
+            Wire::OffsetCommit(key, decoded) => Some(GroupRecord::Offset {
                 group: key.group,
                 topic: key.topic,
                 partition: key.partition,
-                offset: value.map(offset_of),
+                offset: decoded.zip(value).map(|(decoded, bytes)| offset_of(decoded, bytes)),
             }),
             Wire::GroupMetadata(key, value) => {
                 Some(GroupRecord::Group { group: key.group.into(), metadata: value.map(group_of) })
@@ -151,18 +158,22 @@ fn offset_value(offset: &CommittedOffset) -> wire::OffsetCommitValue {
         leader_epoch: offset.leader_epoch,
         metadata: offset.metadata.clone(),
         commit_timestamp: offset.commit_timestamp,
-        expire_timestamp: offset.expire_timestamp.unwrap_or(-1),
+        expire_timestamp: origin::expiry(offset).unwrap_or(-1),
         topic_id: offset.topic_id.0,
     }
 }
 
-fn offset_of(value: wire::OffsetCommitValue) -> CommittedOffset {
+fn offset_of(value: wire::OffsetCommitValue, bytes: &[u8]) -> CommittedOffset {
+    let expire_timestamp = match origin::has_mark(bytes, &value) {
+        true => origin::COPIED,
+        false => (value.expire_timestamp != -1).then_some(value.expire_timestamp),
+    };
     CommittedOffset {
         offset: value.offset,
         leader_epoch: value.leader_epoch,
         metadata: value.metadata,
         commit_timestamp: value.commit_timestamp,
-        expire_timestamp: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
+        expire_timestamp,
         topic_id: TopicId(value.topic_id),
         at: -1,
     }

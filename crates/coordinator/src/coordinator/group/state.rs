@@ -92,7 +92,7 @@ pub struct CommittedOffset {
     pub metadata: Arc<str>,
     /// When it was committed.
     pub commit_timestamp: Ms,
-    /// When it expires, if the client said so (OffsetCommit 2 to 4).
+    /// When it expires, if the client said so (OffsetCommit 2 to 4). `Ms::MIN` is no expiry, and marks an offset that a mirror has copied.
     pub expire_timestamp: Option<Ms>,
     /// The topic's id; nil if whoever wrote the record did not know it.
     pub topic_id: TopicId,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AbortedTransaction, GroupLocation, Mirror, MirrorOptions, MirroredTopic, SourceAccess};
-use crate::types::{LeaderEpoch, Ms, NodeId, Offset};
+use crate::types::{LeaderEpoch, Ms, NodeId, Offset, PartitionIndex, TopicId};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MirrorQuery {
@@ -128,6 +128,9 @@ pub struct GroupStatus {
     pub local_members: u32,
     /// The partitions whose source offset is ahead of the copy.
     pub clamped_partitions: u32,
+    /// The partitions in which a `Local` group has not moved on from the source's offset, so that it must not be ahead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unmoved_partitions: BTreeMap<TopicId, Vec<PartitionIndex>>,
     pub error: Option<String>,
 }
 

@@ -6,7 +6,7 @@ use super::rpc::{
     ByPartition, GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall, StoredOffset,
     UnheldGroup,
 };
-use super::{Accuracy, GroupMirror, MirrorPhase, hold, state};
+use super::{Accuracy, GroupMirror, MirrorPhase, hold, origin, state};
 use crate::coordinator::group::activity::NON_MEMBER_ACTIVE_MS;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::record::GroupRecord;
@@ -177,7 +177,8 @@ impl MirrorCall<'_, '_> {
         let stored = |it: &CommittedOffset| StoredOffset {
             offset: it.offset,
             version: it.at,
-            is_copied: self.state(id).and(record).is_some_and(|record| it.at < record.at),
+            is_copied: origin::is_copied(it)
+                || self.state(id).and(record).is_some_and(|record| it.at < record.at),
         };
         for (topic, partitions) in self.own_topics(id) {
             let valid = partitions.iter().filter(|(_, it)| is_for(it, topic.id));
@@ -191,9 +192,10 @@ impl MirrorCall<'_, '_> {
         let mut positions = ByPartition::new();
         let Some(stored) = self.hard.mirror(id) else { return positions };
         let has_moved = self.state(id).is_some_and(|it| it.phase == MirrorPhase::Moved);
-        let after = if has_moved { stored.at } else { -1 };
         for (topic, partitions) in self.own_topics(id) {
-            let valid = partitions.iter().filter(|(_, it)| it.at > after && is_for(it, topic.id));
+            let is_own = |it: &CommittedOffset| it.at > stored.at && !origin::is_copied(it);
+            let valid =
+                partitions.iter().filter(|(_, it)| is_for(it, topic.id) && (!has_moved || is_own(it)));
             positions.insert(topic.id, valid.map(|(index, it)| (*index, position(it))).collect_btree());
         }
         positions
@@ -295,7 +297,7 @@ impl MirrorCall<'_, '_> {
             leader_epoch: position.epoch,
             metadata: position.metadata.into(),
             commit_timestamp: self.cx.now,
-            expire_timestamp: None,
+            expire_timestamp: origin::COPIED,
             topic_id: topic.id,
             at: -1,
         });

@@ -269,3 +269,35 @@ fn a_single_offset_replaces_neither_a_newer_commit_nor_one_that_a_member_uses() 
     shard.beat(heartbeat("m", 0, &[]));
     assert_eq!((shard.call(1, late).rejected.len(), shard.offset()), (1, Some(20)));
 }
+
+#[test]
+fn the_origin_of_an_offset_is_stored_in_a_field_that_other_readers_skip() {
+    use crate::coordinator::group::record::GroupRecord;
+    use crate::coordinator::shard::LogRecord as _;
+    use crate::schema::groups as wire;
+
+    let mut shard = TestShard::following();
+    let is_copied = |shard: &mut TestShard| {
+        let offset = shard.hard.offsets.get("g", "t", 0).cloned().map(|mut it| {
+            it.at = -1;
+            it
+        });
+        let record = GroupRecord::Offset { group: "g".into(), topic: "t".into(), partition: 0, offset };
+        let mut written = Vec::new();
+        let value_at = record.encode_to(&mut written).unwrap().unwrap();
+        let mut key = bytes::Bytes::from(written);
+        let value = key.split_off(value_at);
+        assert_eq!(GroupRecord::decode(Some(&key), Some(&value)).unwrap(), Some(record));
+        let plain = wire::GroupRecord::decode(&key, Some(&value)).unwrap();
+        assert!(matches!(plain, wire::GroupRecord::OffsetCommit(_, Some(it)) if it.expire_timestamp == -1));
+        let local = shard.local();
+        (local.unheld.unwrap().offsets[&TOPIC][&0].is_copied, local.offsets[&TOPIC].is_empty())
+    };
+    shard.commit("", -1, 7).unwrap();
+    let copy = shard.prepare_offset(0, 20);
+    shard.call(1, copy);
+    shard.fail_over();
+    assert_eq!(is_copied(&mut shard), (true, true));
+    shard.commit("", -1, 20).unwrap();
+    assert_eq!(is_copied(&mut shard), (false, false));
+}

@@ -7,6 +7,7 @@
 
 mod calls;
 pub(super) mod hold;
+pub(super) mod origin;
 pub mod rpc;
 pub(super) mod state;
 

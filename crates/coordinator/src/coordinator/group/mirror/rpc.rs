@@ -84,7 +84,7 @@ pub struct LocalGroup {
     pub may_follow: bool,
     /// True if the group has moved here, and all its clients have left again.
     pub may_return: bool,
-    /// The offsets on the mirror's topics. For a group that has moved, only those that were committed since.
+    /// The offsets on the mirror's topics. For a group that has moved, only those that clients have committed here since.
     pub offsets: ByPartition<Position>,
     /// True if another mirror holds the group, and is not ready to move it.
     #[serde(default)]
@@ -113,7 +113,7 @@ pub struct StoredOffset {
     pub offset: Offset,
     /// The log offset of its record.
     pub version: Offset,
-    /// True if it is from before the end of the hold.
+    /// True if a mirror has written it, or it is from before the end of the hold.
     pub is_copied: bool,
 }
 
