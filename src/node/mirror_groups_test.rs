@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, SOURCE, access, until, with_clusters};
-use crate::admin::groups::Group;
+use super::{Cluster, ROUNDS, SOURCE, access, env, until, with_clusters};
+use crate::admin::groups::{Group, GroupType};
 use crate::admin::{CoordinatorKind, Target, group_offsets, mirrors};
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use crate::schema::api::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use crate::schema::api::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, ShareGroupHeartbeatRequest};
 use crate::schema::mirror::{GroupLocation, MirrorOptions, TopicAction, TopicState};
 use crate::schema::text;
 
@@ -227,5 +227,66 @@ fn an_offset_beyond_the_source_does_not_hold_the_group() {
         there.heartbeat(-1).await;
         assert!(here.resumes_within(500).await);
         assert_eq!(committed(target, "g").await, Some(10));
+    });
+}
+
+#[test]
+fn a_copied_offset_of_a_moved_group_follows_a_lower_commit_after_a_deletion() {
+    with_clusters(1, async |_, source, target| {
+        source.create("b", &[]).await;
+        for topic in ["a", "b"] {
+            source.write(topic, 0, 10);
+            reset_on(source, "g", topic, 2).await;
+        }
+        target.mirror(source, MirrorOptions::default()).await;
+        until_offsets(target, &[2, 2]).await;
+        reset(target, "g", 3).await;
+        reset_on(source, "g", "b", 9).await;
+        until_offsets(target, &[3, 9]).await;
+        group_offsets::delete(&source.admin, &group("g"), &[("b".to_owned(), 0)]).await.unwrap();
+        // The source's offset on `a` passes the local one, which shows that a round has seen the deletion.
+        reset(source, "g", 4).await;
+        until_offsets(target, &[4, 9]).await;
+        reset_on(source, "g", "b", 1).await;
+        until_offsets(target, &[4, 1]).await;
+    });
+}
+
+#[test]
+fn a_failback_stops_for_a_running_share_group_and_rewinds_an_empty_one() {
+    with_clusters(1, async |net, source, target| {
+        source.write("a", 0, 3);
+        target.mirror(source, MirrorOptions::default()).await;
+        let copy = || target.nodes[0].broker.replicas.partition("a", 0);
+        until("the copy is complete", &|| copy().is_ok_and(|it| it.high_watermark() == 3)).await;
+        target.act(TopicAction::Failover).await;
+        target.reaches("a", TopicState::Stopped).await;
+        source.write("a", 0, 5);
+        let (share, partition) = (Group { group_type: GroupType::Share, ..group("s") }, ("a".to_owned(), 0));
+        let offsets = [(partition.clone(), 8)].into();
+        assert!(group_offsets::commit(&source.admin, &share, &offsets).await.unwrap()[&partition].is_ok());
+        let request = mirrors::SwitchRequest {
+            mirror: "back".to_owned(),
+            topics: None,
+            dry_run: false,
+            accepts_differences: false,
+            timeout: ROUNDS,
+            on_progress: |_| {},
+        };
+        let (cli, other) = (env(net, "cli"), access("target-1:9092"));
+        for (member_epoch, start) in [(0, 8), (-1, 3)] {
+            let heartbeat = ShareGroupHeartbeatRequest::default()
+                .with_group_id(text("s").into())
+                .with_member_id(text("m"))
+                .with_member_epoch(member_epoch)
+                .with_subscribed_topic_names(Some(vec![text("a").into()]));
+            assert_eq!(source.admin.call(Target::Broker(1), 1..=1, &heartbeat).await.unwrap().error_code, 0);
+            let failback = Box::pin(mirrors::failback(&cli, &source.admin, &target.admin, &other, &request));
+            let topic = failback.await.unwrap().topics.remove(0);
+            let is_named = topic.differences.iter().any(|it| it.group.as_deref() == Some("s"));
+            assert_eq!((topic.result.is_err(), is_named), (member_epoch == 0, member_epoch == 0));
+            let positions = group_offsets::committed(&source.admin, &share).await.unwrap();
+            assert_eq!(positions[&partition].offset, Some(start));
+        }
     });
 }

@@ -16,6 +16,7 @@ use super::promotion_check::Verdict;
 use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
+use super::share_rewind;
 use super::waiting::{Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
@@ -131,19 +132,25 @@ pub async fn failback(
     let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
     let mut options = reverse_options(&theirs, &pairs, is_whole);
     let access = Box::pin(run.check_access(&pairs, &locals, &mut options)).await;
-    let verdict = run.verdict(&access);
+    let mut verdict = run.verdict(&access);
+    let shares = Box::pin(share_rewind::run(client, request, &results, true)).await;
+    verdict.obstacles.extend(shares.obstacles);
     if !verdict.obstacles.is_empty() {
         return Ok(stopped(results, verdict));
     }
     if !pairs.is_empty() {
         Box::pin(run.prepare_mirror(&ours, source, options)).await?;
     }
+    let mut share_warnings = shares.warnings;
     if !request.dry_run && results.values().any(Result::is_ok) {
-        Box::pin(run.reverse(pairs, &mut results)).await?;
+        share_warnings = Box::pin(run.reverse(pairs, &mut results)).await?;
     }
     let topics =
         results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
-    Ok(Switched { topics: topics.collect(), warnings: run.verdict(&access).warnings })
+    Ok(Switched {
+        topics: topics.collect(),
+        warnings: [run.verdict(&access).warnings, share_warnings].concat(),
+    })
 }
 
 /// The options of the mirror that copies `pairs` back.
@@ -434,8 +441,12 @@ impl Failback<'_> {
         self.send(command).await.map(drop)
     }
 
-    /// Fences, saves and truncates `pairs`, and waits until each topic without an error is a copy.
-    async fn reverse(&self, mut pairs: Vec<Pair<'_>>, results: &mut Results) -> Result<(), AdminError> {
+    /// Fences, saves and truncates `pairs`, and waits until each topic without an error is a copy. Returns the warnings about share groups.
+    async fn reverse(
+        &self,
+        mut pairs: Vec<Pair<'_>>,
+        results: &mut Results,
+    ) -> Result<Vec<String>, AdminError> {
         let fence =
             self.send(MirrorChange::Fence(pairs.iter().map(|it| (it.id, it.copy.id)).collect())).await?;
         pairs.retain(|it| !fence.rejected.contains_key(&it.local.name));
@@ -476,11 +487,18 @@ impl Failback<'_> {
             });
             results.insert(name.clone(), result.map(Some));
         }
+        let shares = Box::pin(share_rewind::run(self.client, self.request, results, false)).await;
+        if !shares.obstacles.is_empty() {
+            let why = obstacle(&shares.obstacles).message.unwrap_or_default();
+            return Err(AdminError::Other(format!(
+                "{why}. The topics reject writes until the command is run again, or with --cancel"
+            )));
+        }
         let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
         results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
         self.await_copying(results).await?;
         await_adoption(self.client, self.request, fenced_at).await;
-        Ok(())
+        Ok(shares.warnings)
     }
 
     async fn compare_retrying(

@@ -15,6 +15,7 @@ mod promotion_check;
 mod readiness;
 mod record_check;
 mod requests;
+mod share_rewind;
 mod switch;
 mod verify;
 mod waiting;
