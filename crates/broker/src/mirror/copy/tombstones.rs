@@ -11,8 +11,6 @@ use crate::wire::batch::batches;
 
 /// An idle long poll confirms the source's end no more precisely than this.
 const RETENTION_MIN_MS: Ms = 1_000;
-/// Gaps among records that are older than the copy are usually older than the copy too. They get at least Kafka's default retention.
-const FIRST_COPY_MS: Ms = 24 * 60 * 60 * 1_000;
 
 pub(super) struct GapCheck {
     pub(super) now: Ms,
@@ -48,7 +46,7 @@ impl GapCheck {
             let ends_open = batch.is_control() && open.contains(&batch.producer_id());
             if skips_offsets || !has_all_records(batch) {
                 let may_hide_marker = ends_open || (skips_offsets && !open.is_empty());
-                self.check_gap(batch.max_timestamp() < self.began_at, may_hide_marker)?;
+                self.check_gap(may_hide_marker)?;
             }
             if ends_open {
                 open.remove(&batch.producer_id());
@@ -58,15 +56,14 @@ impl GapCheck {
                 self.written_after.max(Some(batch.max_timestamp()).filter(|&at| at <= self.now));
         }
         if end > self.log_end {
-            self.check_gap(self.written_after < Some(self.began_at), !open.is_empty())?;
+            self.check_gap(!open.is_empty())?;
         }
         Ok(())
     }
 
-    fn check_gap(&self, predates_copy: bool, may_hide_marker: bool) -> Result<(), Failure> {
+    fn check_gap(&self, may_hide_marker: bool) -> Result<(), Failure> {
         // Without its abort marker, a transaction would be committed by the producer's next one. That is never tolerated.
-        let grace_ms = if predates_copy { FIRST_COPY_MS } else { RETENTION_MIN_MS };
-        let is_tolerated = self.log_end < self.accepted_below || self.age() <= grace_ms;
+        let is_tolerated = self.log_end < self.accepted_below || self.age() <= RETENTION_MIN_MS;
         if !self.is_overdue() || (is_tolerated && !may_hide_marker) {
             return Ok(());
         }
@@ -123,11 +120,10 @@ mod tests {
     }
 
     #[test]
-    fn a_first_copy_of_old_records_has_a_day() {
+    fn a_first_copy_has_the_retention_from_its_beginning() {
         let first = || GapCheck { written_after: Some(1), ..late() };
-        assert!(passes(first(), &batch(9, 2), &[]));
-        assert!(!passes(GapCheck { now: 2 * FIRST_COPY_MS, ..first() }, &batch(9, 2), &[]));
-        assert!(!passes(first(), &batch(9, 50_000), &[]), "written while this broker was down");
+        assert!(passes(GapCheck { now: 15_000, ..first() }, &batch(9, 2), &[]));
+        assert!(!passes(GapCheck { now: 15_001, ..first() }, &batch(9, 2), &[]));
     }
 
     #[test]
