@@ -36,12 +36,12 @@ impl Cluster {
         self.put(topic, key, Some(&vec![0; BULK_BYTES]));
     }
 
-    /// Writes one record and its marker.
-    async fn transact(&self, topic: &str, commits: bool) {
-        let (admin, id, end) = (&self.admin, text("tx"), self.log(topic).log_offsets().1);
+    /// Writes one record, and returns the request that aborts its transaction.
+    async fn begin_transaction(&self, topic: &str) -> EndTxnRequest {
+        let (admin, id) = (&self.admin, text("tx"));
         let init = InitProducerIdRequest::default()
             .with_transactional_id(Some(id.clone().into()))
-            .with_transaction_timeout_ms(60_000);
+            .with_transaction_timeout_ms(600_000);
         let producer = admin.retrying(async || {
             admin.coordinator(CoordinatorKind::Transaction, "tx").await?;
             let response = admin.call(Target::Any, 1..=1, &init).await?;
@@ -61,12 +61,17 @@ impl Cluster {
             crate::node::test_node::produce(topic, -1, batch(builder, admin.now(), "tx", Some(b"tx")));
         produce.transactional_id = Some(id.clone().into());
         admin.call(Target::Any, 9..=9, &produce).await.unwrap();
-        let finish = EndTxnRequest::default()
+        EndTxnRequest::default()
             .with_transactional_id(id.into())
             .with_producer_id(producer.producer_id)
             .with_producer_epoch(producer.producer_epoch)
-            .with_committed(commits);
-        admin.call(Target::Any, 3..=3, &finish).await.unwrap();
+    }
+
+    /// Writes one record and its marker.
+    async fn transact(&self, topic: &str, commits: bool) {
+        let end = self.log(topic).log_offsets().1;
+        let finish = self.begin_transaction(topic).await.with_committed(commits);
+        self.admin.call(Target::Any, 3..=3, &finish).await.unwrap();
         until("the marker is written", &|| self.log(topic).high_watermark() == end + 2).await;
     }
 
@@ -107,8 +112,21 @@ impl Cluster {
 
     /// Writes `filler` until the cleaner has removed every record of `key`.
     async fn clean_away(&self, topic: &str, key: &str, filler: &str) {
+        self.clean_down_to(topic, key, 0, filler).await;
+    }
+
+    /// Compacts the topic until `key` has one record left, and then ends its compaction.
+    async fn compact_once(&self, topic: &str, key: &str) {
+        for (name, value) in CLEANED {
+            self.configure(topic, name, Some(value)).await;
+        }
+        self.clean_down_to(topic, key, 1, "filler").await;
+        self.configure(topic, "cleanup.policy", Some("delete")).await;
+    }
+
+    async fn clean_down_to(&self, topic: &str, key: &str, count: usize, filler: &str) {
         let began = Instant::now();
-        while self.keys(topic).await.iter().any(|it| it == key) {
+        while self.keys(topic).await.iter().filter(|it| *it == key).count() > count {
             assert!(began.elapsed() < Duration::from_secs(300), "{key} stays");
             self.put(topic, filler, Some(b"filler"));
             sleep(Duration::from_secs(2)).await;
@@ -186,6 +204,54 @@ fn a_copier_that_drops_abort_markers_is_caught() {
             assert_caught(target, "a", (expected.0, Some(expected.1), Some(expected.1))).await;
         });
     }
+}
+
+#[test]
+fn a_transaction_that_is_open_only_in_the_copy_is_a_difference() {
+    WriteBug::MirrorDropsAbortMarkers.plant();
+    with_clusters(1, async |_, source, target| {
+        source.transact("a", false).await;
+        source.put("a", "after", Some(b"after"));
+        target.mirror(source, MirrorOptions::default()).await;
+        let found = target.verify(quick()).await;
+        assert!(
+            ranges(&found.differences).contains(&(FindingKind::TransactionOutcome, Some(0), Some(0))),
+            "{found:?}"
+        );
+    });
+}
+
+#[test]
+fn a_value_whose_tombstone_was_missed_stops_a_promotion() {
+    with_clusters(1, async |_, source, target| {
+        source.create("state", &CLEANED).await;
+        source.put("state", "deleted", Some(b"old"));
+        source.put_bulk("state", "between");
+        target.mirror(source, MirrorOptions::default()).await;
+        target.catches_up(source, "state").await;
+        target.act(TopicAction::Pause).await;
+        target.reaches("state", TopicState::Paused).await;
+        source.put("state", "deleted", None);
+        source.clean_away("state", "deleted", "filler").await;
+        target.act(TopicAction::Resume { accept_gap: true }).await;
+        target.catches_up(source, "state").await;
+        assert_caught(target, "state", (FindingKind::RecordsExtra, Some(0), Some(0))).await;
+    });
+}
+
+#[test]
+fn a_promotion_ends_its_verification_at_the_timeout() {
+    with_clusters(1, async |_, source, target| {
+        source.write("a", 0, 3);
+        target.mirror(source, MirrorOptions::default()).await;
+        target.catches_up(source, "a").await;
+        target.empty_responses.set_active(true);
+        let (began, timeout) = (Instant::now(), Duration::from_secs(10));
+        let brief = mirrors::SwitchRequest { timeout, ..request("dr", None) };
+        let stopped = Box::pin(mirrors::promote(&target.admin, &brief)).await.unwrap().topics.remove(0);
+        assert!(began.elapsed() < timeout + Duration::from_secs(1) && stopped.state == TopicState::Mirroring);
+        assert!(stopped.waiting_for[0].contains("a longer --timeout"), "{:?}", stopped.waiting_for);
+    });
 }
 
 #[test]
@@ -372,6 +438,62 @@ fn a_failback_empties_no_partition_whose_old_keys_the_other_cluster_lacks() {
             [["diverged"], ["old"]]
         );
     });
+}
+
+#[test]
+fn a_failback_empties_a_formerly_compacted_partition_only_after_a_check() {
+    for replaced in ["diverged", "shared"] {
+        with_clusters(1, async |net, source, target| {
+            source.put("a", "old", Some(b"old"));
+            sleep(Duration::from_secs(1)).await;
+            let start_at = Some(source.admin.now());
+            target.mirror(source, MirrorOptions { start_at, ..MirrorOptions::default() }).await;
+            ["first", "shared", "last"].iter().for_each(|key| source.put("a", key, Some(b"value")));
+            target.catches_up(source, "a").await;
+            fail_over(target).await;
+            ["diverged", replaced].iter().for_each(|key| source.put("a", key, Some(b"later")));
+            source.compact_once("a", replaced).await;
+            let first = fail_back(net, source, target, None).await.remove(0);
+            if replaced == "diverged" {
+                assert!(first.result.is_ok());
+                assert_eq!(source.keys("a").await, ["old", "first", "shared", "last"]);
+                return;
+            }
+            assert_eq!(ranges(&first.differences), [(FindingKind::RecordsExtra, Some(2), Some(2))]);
+            let truncation =
+                fail_back_regardless(net, source, target).await.topics.remove(0).result.unwrap().unwrap();
+            source.catches_up(target, "a").await;
+            assert_eq!(source.keys("a").await, ["first", "shared", "last"]);
+            assert_eq!(source.keys(&truncation.saved[2].topic).await, ["old"]);
+        });
+    }
+}
+
+#[test]
+fn a_failback_copies_a_partition_again_if_a_tombstone_or_a_marker_is_expiring() {
+    for key in ["tx", "deleted"] {
+        with_clusters(1, async |net, source, target| {
+            for (name, value) in CLEANED {
+                source.configure("a", name, Some(value)).await;
+            }
+            source.configure("a", "delete.retention.ms", None).await;
+            ["kept", "deleted"].iter().for_each(|key| source.put("a", key, Some(b"value")));
+            if key == "tx" {
+                source.begin_transaction("a").await;
+            }
+            target.mirror(source, MirrorOptions::default()).await;
+            target.catches_up(source, "a").await;
+            fail_over(target).await;
+            if key == "deleted" {
+                target.put("a", key, None);
+                target.clean_down_to("a", key, 1, "filler").await;
+            } else {
+                target.clean_away("a", key, "filler").await;
+            }
+            let truncation = fail_back(net, source, target, None).await.remove(0).result.unwrap().unwrap();
+            assert_eq!(truncation.offsets[0], 0, "{key}");
+        });
+    }
 }
 
 #[test]

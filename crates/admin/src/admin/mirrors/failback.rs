@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::access_check::{Selection, await_adoption, wider_access};
 use super::common_prefix::common_prefix;
@@ -17,7 +17,7 @@ use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
 use super::share_rewind;
-use super::waiting::{Waiter, summary};
+use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
     describe_one,
@@ -125,9 +125,9 @@ pub async fn failback(
     let ours = describe(client, &MirrorQuery::default()).await?;
     let theirs = failback_candidates(client, other).await?;
     let locals = topics::describe(client, None).await?;
-    let check = FailbackCheck::new(client, other, theirs.scanning_brokers());
+    let check = FailbackCheck::new(client, other, [ours.scanning_brokers(), theirs.scanning_brokers()]);
     let run = Failback { env, client, other, request, theirs: &theirs, check, checked: Mutex::default() };
-    let (mut results, pairs) = Box::pin(run.verify(&locals, &ours, &theirs)).await;
+    let (mut results, pairs) = run.in_time(Box::pin(run.verify(&locals, &ours, &theirs))).await?;
     // After a partial failback the original selection would conflict with the remaining topics.
     let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
     let mut options = reverse_options(&theirs, &pairs, is_whole);
@@ -338,9 +338,18 @@ impl Failback<'_> {
             shared,
             ends,
         };
-        let checked = self.check.run(&prefix).await?;
+        let checked = self.in_time(Box::pin(self.check.run(&prefix))).await??;
         self.checked.lock().insert(topic.to_owned(), (truncation, checked.clone()));
         Ok(checked)
+    }
+
+    /// Ends a check at the timeout. The margin lets a topic that was retried until then report its own error.
+    async fn in_time<T>(&self, check: impl Future<Output = T>) -> Result<T, AdminError> {
+        timeout(self.request.timeout.saturating_add(CHECK_TIME_MIN), check).await.map_err(|_| {
+            let why = "The records were not compared within --timeout, so the failback has stopped before truncating them. \
+                       Run the command again with a longer --timeout, or with fewer --topics";
+            AdminError::Other(why.to_owned())
+        })
     }
 
     fn waiter(&self) -> Waiter<'_> {

@@ -1,7 +1,8 @@
 //! Reads the other cluster's copy back before a failback relies on it.
 //!
 //! A truncation empties a compacted partition, and a tiered one whose end would be in remote storage. The records that the other cluster
-//! lacks would then be lost. A compacted partition that is kept may in turn have keys whose tombstones have expired there.
+//! lacks would then be lost. A compacted partition that is kept may in turn have keys whose tombstones have expired there, or an
+//! open transaction whose marker has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,50 +40,73 @@ pub(super) struct CheckedPrefix {
     pub(super) unmatched: BTreeMap<usize, Vec<Range<Offset>>>,
 }
 
+/// What a failback may remove from a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    /// Only the diverged records, if there are any.
+    Diverged,
+    /// The log has gaps, so earlier compaction may have replaced shared records with diverged ones. It is then copied again.
+    EverythingIfIncomplete,
+    Everything,
+}
+
 pub(super) struct FailbackCheck {
     local: Site,
     other: Site,
-    /// The brokers of the other cluster that can scan their logs for gaps.
-    scanning_brokers: BTreeSet<NodeId>,
+    /// The brokers that can scan their logs for gaps, here and in the other cluster.
+    scanning_brokers: [BTreeSet<NodeId>; 2],
 }
 
 impl FailbackCheck {
-    pub(super) fn new(client: &AdminClient, other: &AdminClient, scanning_brokers: BTreeSet<NodeId>) -> Self {
+    pub(super) fn new(
+        client: &AdminClient,
+        other: &AdminClient,
+        scanning_brokers: [BTreeSet<NodeId>; 2],
+    ) -> Self {
         FailbackCheck { local: Site::direct(client), other: Site::direct(other), scanning_brokers }
     }
 
     pub(super) async fn run(&self, prefix: &Prefix<'_>) -> Result<CheckedPrefix, AdminError> {
-        let [ours, theirs] = Box::pin(self.settings(prefix.topic)).await?;
+        let (known, theirs) = Box::pin(self.settings(prefix.topic)).await?;
+        // The other cluster's settings began as copies of the local ones.
+        let ours = known.as_ref().unwrap_or(&theirs);
         let is_compacted = ours.has_policy("compact") || theirs.has_policy("compact");
-        // The copier allows the tombstones `delete.retention.ms` from the failback on, but they began to age at the switch.
-        let tombstone_ms = [&ours, &theirs].iter().filter_map(|it| it.limit("delete.retention.ms")).min();
+        // A key below the other cluster's log start may have lost its tombstone there by the time the copy reaches it.
+        let tombstone_ms = [ours, &theirs].iter().filter_map(|it| it.limit("delete.retention.ms")).min();
         let may_miss_tombstones = is_compacted && tombstone_ms.is_none_or(|ms| prefix.age_ms > ms / 2);
-        let (mut pairs, emptied) = Box::pin(self.log_pairs(prefix, &ours, is_compacted)).await?;
+        let may_be_compacted = is_compacted || known.is_none();
+        let (mut pairs, removals) =
+            Box::pin(self.log_pairs(prefix, ours, is_compacted, may_be_compacted)).await?;
         // Otherwise the records below the other cluster's log start are those that its retention has deleted.
         let has_own_old_records = prefix.may_lack_old_records || !theirs.has_policy("delete");
-        for (pair, is_emptied) in pairs.iter_mut().zip(&emptied) {
-            if !(has_own_old_records && (*is_emptied || may_miss_tombstones)) {
+        for (pair, removal) in pairs.iter_mut().zip(&removals) {
+            if !(has_own_old_records && (*removal == Removal::Everything || may_miss_tombstones)) {
                 pair.offsets.start = pair.offsets.start.max(pair.copy.start);
             }
         }
         let mut checked = CheckedPrefix::default();
         pairs.retain(|it| !it.offsets.is_empty());
-        let is_emptied = |pair: &LogPair| emptied[pair.partition.partition as usize];
+        let removal = |pair: &LogPair| removals[pair.partition.partition as usize];
         if !is_compacted {
             let tiered = BTreeSet::from_iter(theirs.is_tiered().then_some(prefix.topic));
             checked.findings =
-                gaps::select_parts(&self.other, &self.scanning_brokers, &tiered, &mut pairs).await;
-            pairs.iter_mut().filter(|it| is_emptied(it)).for_each(|it| it.parts = None);
+                gaps::select_parts(&self.other, &self.scanning_brokers[1], &tiered, &mut pairs).await;
+            pairs.iter_mut().filter(|it| removal(it) != Removal::Diverged).for_each(|it| it.parts = None);
         }
         let (compared, _) =
             records::compare([&self.local, &self.other], &pairs, None, &Progress::default()).await;
         for (pair, compared) in pairs.iter().zip(&compared) {
             checked.findings.extend(record_findings(pair, compared, ["here", "in the other cluster"]));
             let (index, mut unmatched) = (pair.partition.partition as usize, unmatched(compared));
-            let is_outdated = is_compacted
-                && (!unmatched.is_empty() || (may_miss_tombstones && compared.has_cleaned_deletion));
+            let is_outdated = match is_compacted {
+                true => !unmatched.is_empty() || has_expiring_records(pair, compared),
+                false => {
+                    removal(pair) != Removal::Diverged
+                        && compared.differences.contains_key(&FindingKind::RecordsExtra)
+                }
+            };
             checked.outdated.extend(is_outdated.then_some(index));
-            if is_outdated || is_emptied(pair) {
+            if is_outdated || removal(pair) == Removal::Everything {
                 unmatched.extend(
                     Some(pair.source.start..pair.offsets.start)
                         .filter(|it| has_own_old_records && !it.is_empty()),
@@ -93,20 +117,21 @@ impl FailbackCheck {
         Ok(checked)
     }
 
-    /// The local settings and the other cluster's. A user who may not read the local ones gets the other's, which were copied from them.
-    async fn settings(&self, topic: &str) -> Result<[Settings; 2], AdminError> {
+    /// The local settings, unless the user may not read them, and the other cluster's.
+    async fn settings(&self, topic: &str) -> Result<(Option<Settings>, Settings), AdminError> {
         let (ours, theirs) = join(settings_of(&self.local, topic), settings_of(&self.other, topic)).await;
         let theirs = theirs?;
-        Ok([ours.or_else(|error| if is_denial(&error) { Ok(theirs.clone()) } else { Err(error) })?, theirs])
+        Ok((ours.map(Some).or_else(|error| if is_denial(&error) { Ok(None) } else { Err(error) })?, theirs))
     }
 
-    /// Returns the shared part of each partition, and whether its truncation empties it.
+    /// Returns the shared part of each partition, and what its truncation may remove.
     async fn log_pairs(
         &self,
         prefix: &Prefix<'_>,
         ours: &Settings,
         is_compacted: bool,
-    ) -> Result<(Vec<LogPair>, Vec<bool>), AdminError> {
+        may_be_compacted: bool,
+    ) -> Result<(Vec<LogPair>, Vec<Removal>), AdminError> {
         let partitions: Vec<_> =
             (0..).take(prefix.shared.len()).map(|it| TopicPartition::new(prefix.topic, it)).collect();
         let starts = offsets(&self.local, &partitions, OffsetQuery::LogStart).await?;
@@ -116,10 +141,14 @@ impl FailbackCheck {
             true => offsets(&self.local, &partitions, OffsetQuery::LocalLogStart).await?,
             false => vec![0; partitions.len()],
         };
-        let (mut pairs, mut emptied) = (Vec::new(), Vec::new());
+        let (mut pairs, mut kept) = (Vec::new(), Vec::new());
         for (at, partition) in partitions.into_iter().enumerate() {
             let (shared, end) = (prefix.shared[at], prefix.ends[at]);
-            emptied.push(shared < end && (is_compacted || shared < local_starts[at]));
+            kept.push(if shared < end && !may_be_compacted {
+                starts[at].max(local_starts[at])..shared
+            } else {
+                0..0
+            });
             let aborted = prefix.switch.aborted.iter().filter(|it| it.partition == partition.partition);
             pairs.push(LogPair {
                 aborted_by_failover: Some(
@@ -133,7 +162,17 @@ impl FailbackCheck {
                 parts: None,
             });
         }
-        Ok((pairs, emptied))
+        let contiguous =
+            Box::pin(gaps::are_contiguous(&self.local, &self.scanning_brokers[0], &pairs, kept)).await;
+        let removals = contiguous.into_iter().enumerate().map(|(at, is_contiguous)| match is_contiguous {
+            _ if prefix.shared[at] >= prefix.ends[at] => Removal::Diverged,
+            _ if may_be_compacted || prefix.shared[at] < local_starts[at] => Removal::Everything,
+            // An older release also empties a log that was compacted earlier, and does not report that.
+            None => Removal::Everything,
+            Some(false) => Removal::EverythingIfIncomplete,
+            Some(true) => Removal::Diverged,
+        });
+        Ok((pairs, removals.collect()))
     }
 }
 
@@ -149,6 +188,15 @@ async fn offsets(
 ) -> Result<Vec<Offset>, AdminError> {
     let queries: Vec<_> = partitions.iter().map(|it| (it, query)).collect();
     Box::pin(site.offsets(&queries)).await.into_iter().collect()
+}
+
+/// True if the other cluster has begun to expire a tombstone or an abort marker that the kept records need. The copier cannot protect
+/// those, because it counts `delete.retention.ms` from the failback on.
+fn has_expiring_records(pair: &LogPair, compared: &Compared) -> bool {
+    let mut aborted = pair.aborted_by_failover.iter().flat_map(BTreeMap::values);
+    compared.has_cleaned_deletion
+        || compared.has_cleaned_open_transaction
+        || aborted.any(|first| *first < pair.copy.start)
 }
 
 /// The local offsets that were not read back from the other cluster.

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::readiness::is_writable;
 use super::verify::report::{Finding, FindingKind, Progress};
+use super::waiting::CHECK_TIME_MIN;
 use super::{MirrorView, SwitchRequest, VerifyRequest, access_check, verify};
 use crate::admin::AdminClient;
 use crate::types::CollectBTree;
@@ -20,6 +21,8 @@ const WAIT: Duration = Duration::from_secs(7);
 pub(super) struct Verdict {
     pub(super) obstacles: Vec<Finding>,
     pub(super) warnings: Vec<String>,
+    /// The verification was ended at its time limit.
+    pub(super) is_overdue: bool,
 }
 
 impl Verdict {
@@ -27,12 +30,15 @@ impl Verdict {
     pub(super) fn new(findings: impl IntoIterator<Item = Finding>, accepts_differences: bool) -> Verdict {
         let (tolerated, obstacles): (Vec<_>, _) =
             findings.into_iter().partition(|it| accepts_differences || it.kind.is_limitation());
-        Verdict { obstacles, warnings: tolerated.into_iter().map(|it| it.message).collect() }
+        Verdict {
+            obstacles,
+            warnings: tolerated.into_iter().map(|it| it.message).collect(),
+            is_overdue: false,
+        }
     }
 }
 
-/// Verifies the selected topics that are not writable yet, including those without a copy. Only if differences are accepted does it
-/// end at `time_limit`.
+/// Verifies the selected topics that are not writable yet, including those without a copy. Reaching `time_limit` is a finding.
 pub(super) async fn run(
     client: &AdminClient,
     request: &SwitchRequest,
@@ -59,17 +65,16 @@ pub(super) async fn run(
                 result = &mut verifying => return result.map_err(|error| error.to_string()),
                 () = sleep(REPORT_INTERVAL) => {}
             }
-            let (done, total) = progress.get();
-            (request.on_progress)(&format!(
-                "Verifying the copy: {}%",
-                done.saturating_mul(100) / total.max(1)
-            ));
+            (request.on_progress)(&format!("Verifying the copy: {}%", percent_done(&progress)));
         }
     };
-    let result = match request.accepts_differences {
-        true => timeout(time_limit, reporting).await.unwrap_or_else(|_| Err("the time is up".to_owned())),
-        false => reporting.await,
-    };
+    let timed = timeout(time_limit.max(CHECK_TIME_MIN), reporting).await;
+    let is_overdue = timed.is_err();
+    let result = timed.unwrap_or_else(|_| {
+        let advice = ". Run the command again with a longer --timeout, or with fewer --topics";
+        let advice = if request.accepts_differences { "" } else { advice };
+        Err(format!("--timeout expired after {}% of the records{advice}", percent_done(&progress)))
+    });
     let is_incomplete = result.as_ref().is_ok_and(|it| it.omitted_findings > 0 && !it.differences.is_empty());
     let mut findings = match result {
         Ok(found) => [found.differences, found.unchecked].concat(),
@@ -87,7 +92,12 @@ pub(super) async fn run(
     findings.extend(access_check::sync_failures(view));
     let mut verdict = Verdict::new(findings, request.accepts_differences);
     verdict.warnings.extend(intended);
-    verdict
+    Verdict { is_overdue, ..verdict }
+}
+
+fn percent_done(progress: &Progress) -> u64 {
+    let (done, total) = progress.get();
+    done.saturating_mul(100) / total.max(1)
 }
 
 /// A verification lets a group that works here be anywhere. The coordinator also knows whether it has gone on at the source.

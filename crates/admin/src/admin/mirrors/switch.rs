@@ -108,7 +108,7 @@ pub async fn promote(
     let is_whole = request.topics.is_none();
     // With all topics promoted one by one, the request is still needed to end the discovery.
     let mut must_send = is_whole && view.mirror.new_topics.is_some();
-    let mut warnings = Vec::new();
+    let (mut warnings, mut last_obstacles) = (Vec::new(), Vec::new());
     while must_send || !view.topics.iter().all(is_writable) {
         if is_whole && view.sync.as_ref().is_some_and(|it| it.has_hidden_topics) {
             let why =
@@ -121,6 +121,11 @@ pub async fn promote(
         }
         if reasons.is_empty() {
             verdict = Box::pin(promotion_check::run(client, request, &view, waiter.remaining())).await;
+            // The operator needs the findings of the last complete verification, and a longer timeout would not remove them.
+            if verdict.is_overdue && !last_obstacles.is_empty() {
+                verdict.obstacles.clone_from(&last_obstacles);
+            }
+            last_obstacles.clone_from(&verdict.obstacles);
             // A client may have returned to the source during a long verification.
             view = waiter.view().await?;
             reasons = verdict

@@ -13,6 +13,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const FIRST_REPORT_DELAY: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A verification gets at least this long, so that a command without time to wait can still succeed.
+pub(super) const CHECK_TIME_MIN: Duration = Duration::from_secs(2);
 const SUMMARY_ITEMS_MAX: usize = 5;
 
 /// The first few of `items`, on one line.

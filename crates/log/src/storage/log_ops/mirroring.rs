@@ -226,10 +226,12 @@ impl<'a> MirrorCopy<'a> {
     /// Removes the diverged records of a failback, from `offset` on. Blocks.
     ///
     /// A compacted log is emptied, because diverged records may have replaced older values. A replica cannot rule that out: it may have
-    /// fetched the log after another replica compacted it.
+    /// fetched the log after another replica compacted it. Only the current policy counts, because the command predicts this and reads
+    /// the other cluster's copy back first. It passes offset 0 if earlier compaction requires a new copy.
     pub(crate) fn truncate_diverged(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.log.ready()?;
-        let is_compacted = self.log.config().cleanup.compact || self.log.dir().cleaned_to() > Some(offset);
+        let is_compacted =
+            self.log.config().cleanup.compact || (offset == 0 && self.log.dir().cleaned_to() > Some(0));
         if offset >= self.log.offsets().end() || !is_compacted {
             return self.log.truncate(offset, RemovedSegments::Deleted);
         }

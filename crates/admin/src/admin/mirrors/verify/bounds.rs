@@ -46,6 +46,16 @@ struct Ends {
     source_log_end: Offset,
     source_high_watermark: Offset,
     copy: Offset,
+    /// The source's last stable offset when the check began. The markers of all earlier transactions are below `goal`.
+    stable_goal: Offset,
+    copy_stable: Offset,
+}
+
+impl Ends {
+    /// True if the transaction at `copy_stable` is open in a copy that should have its marker.
+    fn lacks_marker(&self) -> bool {
+        self.copy >= self.goal && self.copy_stable < self.stable_goal.min(self.goal)
+    }
 }
 
 fn queries<'a>(
@@ -63,19 +73,32 @@ async fn ends(
     wait: Duration,
 ) -> Vec<Result<Ends, AdminError>> {
     let mut pending = Vec::from_iter(0..subjects.len());
-    let unknown = Ends { goal: Offset::MAX, source_log_end: 0, source_high_watermark: 0, copy: 0 };
+    let unknown = Ends {
+        goal: Offset::MAX,
+        source_log_end: 0,
+        source_high_watermark: 0,
+        copy: 0,
+        stable_goal: Offset::MAX,
+        copy_stable: 0,
+    };
     let (mut all, mut patience) = (vec![Ok(unknown); subjects.len()], Patience::new(wait));
     loop {
         let (committed, appended) = (
             queries(subjects, &pending, OffsetQuery::HighWatermark),
             queries(subjects, &pending, OffsetQuery::LogEnd),
         );
-        // In this order, a correct copy is never beyond the source.
-        let copied = Box::pin(copy.offsets(&committed)).await;
-        let (committed, appended) =
-            Box::pin(join(source.offsets(&committed), source.offsets(&appended))).await;
-        for (at, (copy, (committed, appended))) in
-            pending.iter().zip(copied.into_iter().zip(committed.into_iter().zip(appended)))
+        let stable = queries(subjects, &pending, OffsetQuery::LastStable);
+        // In this order, a correct copy is never beyond the source, and its last stable offset is never behind.
+        let (copied, source_stable) = Box::pin(join(copy.offsets(&committed), source.offsets(&stable))).await;
+        let (committed, appended, copy_stable) =
+            Box::pin(join3(source.offsets(&committed), source.offsets(&appended), copy.offsets(&stable)))
+                .await;
+        let (logs, stable) = (
+            copied.into_iter().zip(committed.into_iter().zip(appended)),
+            source_stable.into_iter().zip(copy_stable),
+        );
+        for (at, ((copy, (committed, appended)), (source_stable, copy_stable))) in
+            pending.iter().zip(logs.zip(stable))
         {
             all[*at] = all[*at].clone().and_then(|before| {
                 let (source_high_watermark, copy) =
@@ -86,12 +109,15 @@ async fn ends(
                     source_log_end,
                     source_high_watermark,
                     copy,
+                    stable_goal: before.stable_goal.min(source_stable?),
+                    copy_stable: copy_stable?,
                 })
             });
         }
         pending.retain(|at| {
             // A new leader's high watermark is behind for a moment.
-            let is_open = |it: &Ends| it.copy < it.goal || it.source_high_watermark < it.copy;
+            let is_open =
+                |it: &Ends| it.copy < it.goal || it.source_high_watermark < it.copy || it.lacks_marker();
             subjects[*at].topic.state.is_copying() && all[*at].as_ref().is_ok_and(is_open)
         });
         if pending.is_empty() || !patience.pause().await {
@@ -151,6 +177,15 @@ pub(super) async fn compare(
             let ((source_start, copy_start), copy_end) =
                 bounds.next().expect("each readable partition has bounds");
             let (source, copy) = (source_start?..ends.source_high_watermark, copy_start?..copy_end?);
+            // A last stable offset is never below the log start offset, even if a transaction began there.
+            if ends.lacks_marker() && ends.stable_goal > source.start && subject.copied_end().is_none() {
+                findings.push(Finding::in_range(
+                    FindingKind::TransactionOutcome,
+                    &subject.partition,
+                    &(ends.copy_stable..ends.copy_stable + 1),
+                    "begin a transaction that has ended at the source, but is open here. Delete the local topic to copy it again",
+                ));
+            }
             Ok(LogPair {
                 partition: subject.partition.clone(),
                 is_compacted: subject.settings.iter().any(|it| it.has_policy("compact")),

@@ -1,4 +1,6 @@
 //! Chooses the offsets that a quick verification compares: the gaps in the copy's log, and its last batch.
+//!
+//! A gap in a compacted log may hide a tombstone for any earlier record, so everything up to its last gap is compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -94,10 +96,36 @@ pub(in crate::admin::mirrors) async fn select_parts(
     }
     unchecked.extend(scan_all(copy, scanning_brokers, pairs, &mut scans).await);
     for (pair, mut scan) in pairs.iter_mut().zip(scans) {
+        if pair.is_compacted
+            && let Some(last) = scan.parts.pop()
+        {
+            scan.parts.clear();
+            scan.add(pair.offsets.start..last.end);
+        }
         scan.add((pair.offsets.end - 1).max(pair.offsets.start)..pair.offsets.end);
         pair.parts = (scan.bytes >= SMALL_LOG_BYTES).then_some(scan.parts);
     }
     unchecked
+}
+
+/// Returns for each pair whether the log of `site` has a batch for each offset of its range, or `None` if the leader cannot scan.
+pub(in crate::admin::mirrors) async fn are_contiguous(
+    site: &Site,
+    scanning_brokers: &BTreeSet<NodeId>,
+    pairs: &[LogPair],
+    ranges: Vec<Range<Offset>>,
+) -> Vec<Option<bool>> {
+    assert_eq!(pairs.len(), ranges.len(), "each pair has a range");
+    let mut scans: Vec<_> =
+        ranges.into_iter().map(|unscanned| Scan { unscanned, parts: Vec::new(), bytes: 0 }).collect();
+    let unchecked = scan_all(site, scanning_brokers, pairs, &mut scans).await;
+    let results = pairs.iter().zip(scans).map(|(pair, scan)| {
+        let is_scanned = !unchecked.iter().any(|it| it.partition == Some(pair.partition.partition));
+        scanning_brokers
+            .contains(&site.leader(&pair.partition))
+            .then_some(is_scanned && scan.parts.is_empty())
+    });
+    results.collect()
 }
 
 async fn scan_all(

@@ -40,7 +40,7 @@ pub struct VerifyRequest {
     pub mirror: String,
     /// Topic names. `None` selects all that the mirror has or selects.
     pub topics: Option<Vec<String>>,
-    /// Compares only the gaps in the copy's logs, and their ends.
+    /// Compares only the gaps in the copy's logs, the records before them if a log is compacted, and the ends.
     pub is_quick: bool,
     pub compares_access: bool,
     /// The limit for reading records from each cluster.
@@ -277,6 +277,11 @@ pub(super) fn record_findings(pair: &LogPair, compared: &Compared, places: [&str
     for (&kind, ranges) in &compared.differences {
         let text = match kind {
             FindingKind::RecordsMissing => format!("{subject} {source} that are {lack} {copy}"),
+            FindingKind::RecordsExtra if !pair.is_compacted => {
+                format!(
+                    "{subject} {copy} that are {lack} {source}, after a loss or an earlier cleanup.policy=compact"
+                )
+            }
             FindingKind::RecordsExtra => format!("{subject} {copy} that are {lack} {source}"),
             FindingKind::TransactionOutcome => {
                 "are committed in one cluster, and aborted in the other".to_owned()

@@ -57,6 +57,8 @@ pub(in crate::admin::mirrors) struct Compared {
     pub(in crate::admin::mirrors) failure: Option<(Range<Offset>, AdminError)>,
     /// The copy has compacted a value away that the source still has, because of a tombstone.
     pub(in crate::admin::mirrors) has_cleaned_deletion: bool,
+    /// The copy has removed records of a transaction that is open at the source, so its marker may be gone too.
+    pub(in crate::admin::mirrors) has_cleaned_open_transaction: bool,
 }
 
 struct Shared<'a> {
@@ -257,7 +259,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// A topic that is not compacted now may have been so, so even then the source may have removed a record since it was copied.
+    /// Only a topic that is compacted now may lack a record. Earlier compaction cannot be told from a loss.
     fn record_only_in(
         &mut self,
         side: usize,
@@ -265,12 +267,13 @@ impl<'a> Comparison<'a> {
         record: &StoredRecord<'_>,
         copy_stable: Option<Offset>,
     ) {
-        let (offset, is_compacted) = (record.offset, self.pair.is_compacted);
+        let offset = record.offset;
         if !self.range.contains(&offset) {
             return;
         }
+        self.result.has_cleaned_open_transaction |= side == SOURCE && stored.outcome == Outcome::Open;
         let is_explained = match (self.outcome(side, stored), record.key) {
-            _ if side == SOURCE && !is_compacted => false,
+            _ if !self.pair.is_compacted => false,
             _ if stored.batch().header().is_control() => {
                 self.lacks_marker |= side == SOURCE;
                 // No cleaner passes the last stable offset.
@@ -280,7 +283,7 @@ impl<'a> Comparison<'a> {
             // The marker that the source has acted on may be beyond the copy's end.
             (Outcome::Open, _) if side == COPY => true,
             // A cleaner removes the records without a key.
-            (_, None) => is_compacted,
+            (_, None) => true,
             (_, Some(key)) => {
                 self.unmatched[side]
                     .add(KeyedRecord { offset, key, is_tombstone: record.value.is_none() }, self.run);

@@ -106,6 +106,7 @@ pub(in crate::admin::mirrors) enum OffsetQuery {
     LocalLogStart,
     HighWatermark,
     LogEnd,
+    LastStable,
     /// The first offset with this timestamp or a later one, or -1.
     Time(Ms),
     /// The offset with the largest timestamp, or -1.
@@ -118,7 +119,7 @@ impl OffsetQuery {
             OffsetQuery::LogStart => -2,
             OffsetQuery::MaxTimestamp => -3,
             OffsetQuery::LocalLogStart => -4,
-            OffsetQuery::HighWatermark | OffsetQuery::LogEnd => -1,
+            OffsetQuery::HighWatermark | OffsetQuery::LogEnd | OffsetQuery::LastStable => -1,
             OffsetQuery::Time(at) => at.max(0),
         }
     }
@@ -356,6 +357,7 @@ impl Site {
         let request = ListOffsetsRequest {
             // Kafka's debugging consumer gets the log end offset in place of the high watermark.
             replica_id: if matches!(queries[led[0]].1, OffsetQuery::LogEnd) { -2 } else { -1 }.into(),
+            isolation_level: matches!(queries[led[0]].1, OffsetQuery::LastStable).into(),
             topics: by_topic(items).map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect(),
             ..Default::default()
         };
