@@ -8,12 +8,13 @@ use super::client::Client;
 use super::node::CONTROLLER_PORT;
 use super::scenario::{BROKERS, Scenario, end_offset, ms, name, outcome, produce, with_controllers};
 use crate::schema::api::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use crate::schema::api::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest,
-    InitProducerIdRequest, MetadataRequest, OffsetCommitRequest,
+    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, EndTxnRequest, FetchRequest,
+    FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest, MetadataRequest, OffsetCommitRequest,
 };
 use crate::types::ErrorCode;
 
@@ -165,6 +166,26 @@ fn a_combined_controller_whose_port_is_blocked_fences_no_broker() {
         let fault = async {
             net.set_port_blocked(CONTROLLER_PORT, true);
             sleep(ms(30_000)).await;
+            net.set_port_blocked(CONTROLLER_PORT, false);
+        };
+        serves_throughout(cluster, fault).await;
+    });
+}
+
+#[test]
+fn a_combined_controller_whose_port_is_blocked_moves_no_leader() {
+    with_controllers(&[3], async |cluster| {
+        let net = &cluster.hosts[&3].net;
+        let fault = async {
+            net.set_port_blocked(CONTROLLER_PORT, true);
+            sleep(ms(2000)).await;
+            let partition = ReassignablePartition::default().with_replicas(Some(vec![2.into(), 3.into()]));
+            let topic = ReassignableTopic::default().with_name(name("t")).with_partitions(vec![partition]);
+            let request =
+                AlterPartitionReassignmentsRequest::default().with_timeout_ms(2000).with_topics(vec![topic]);
+            let response = cluster.client(3).await.call(0, &request).await.unwrap();
+            assert_ne!(response.error_code, 0, "{response:?}");
+            sleep(ms(5000)).await;
             net.set_port_blocked(CONTROLLER_PORT, false);
         };
         serves_throughout(cluster, fault).await;

@@ -216,6 +216,18 @@ impl Liveness {
         }
     }
 
+    /// True if this controller runs beside a broker, and none of several other brokers has sent a heartbeat for half a lease period.
+    pub(super) fn is_cut_off(&self, now: Ms) -> bool {
+        self.sessions.values().any(|session| session.is_local) && self.remote_silent_since(now).is_some()
+    }
+
+    /// The time of the last heartbeat of the other brokers, if there are several and all are late.
+    fn remote_silent_since(&self, now: Ms) -> Option<Ms> {
+        let heard = self.remote().filter_map(|(id, _)| self.paces.get(id)).map(|pace| pace.heard_at);
+        let (brokers, last) = heard.fold((0, Ms::MIN), |(count, last), at| (count + 1, last.max(at)));
+        (brokers > 1 && now - last >= self.timeout / 2).then_some(last)
+    }
+
     /// Records that another broker has probed the local one.
     pub(super) fn note_probe(&mut self, now: Ms) {
         self.probed_at = Some(now);
@@ -225,9 +237,7 @@ impl Liveness {
     /// `patience`, which is Kafka's session timeout, from their last heartbeat or probe. Probes without heartbeats show that they are
     /// alive and that only the controller listener is unreachable.
     fn excuse_remote_silence(&mut self, now: Ms) {
-        let heard = self.remote().filter_map(|(id, _)| self.paces.get(id)).map(|pace| pace.heard_at);
-        let (brokers, last) = heard.fold((0, Ms::MIN), |(count, last), at| (count + 1, last.max(at)));
-        if brokers > 1 && now - last >= self.timeout / 2 {
+        if let Some(last) = self.remote_silent_since(now) {
             let alive_at = self.probed_at.map_or(last, |at| at.max(last));
             self.allow_reconnecting((now - last).min(alive_at + self.patience - now), now);
         }

@@ -551,6 +551,16 @@ impl Controller {
         command: &Command,
         pending: &mut Vec<MetadataRecord>,
     ) -> Result<Reply, ControllerError> {
+        let moves_leaders = matches!(
+            command,
+            Command::ElectLeaders { .. }
+                | Command::BalanceLeaders
+                | Command::AlterPartitionReassignments { .. }
+        );
+        if moves_leaders && active.live.is_cut_off(self.monotonic_ms()) {
+            // The successor would not learn of the change, and the replaced leader would stop serving all that it shares with this node.
+            return Err(ControllerError::NotController(None));
+        }
         let facts = facts(active, &self.config.rules, self.monotonic_ms());
         let decision = decide::decide_at(&facts, command, self.env.clock.now(), &mut self.rng)?;
         active.stage(decision.records, pending, &self.stats)?;
