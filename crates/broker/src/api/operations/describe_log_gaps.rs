@@ -183,7 +183,11 @@ impl Scanner {
 
     fn note(&mut self, batch: BatchHeader<'_>, size: u64) {
         let scan = &mut self.result;
-        let gap_end = if batch.records_count() == 0 { batch.next_offset() } else { batch.base_offset() };
+        let has_lost_records = batch.records_count() <= batch.last_offset_delta().max(0);
+        // A repair replaces a lost marker with one that has no timestamp, and may have the other outcome.
+        let is_repaired_marker = batch.is_control() && batch.max_timestamp() < 0;
+        let gap_end =
+            if has_lost_records || is_repaired_marker { batch.next_offset() } else { batch.base_offset() };
         if gap_end > scan.scanned_to {
             match scan.gaps.last_mut().filter(|_| scan.bytes - self.gap_at < MERGE_BYTES) {
                 Some(last) => last.end = gap_end,
@@ -199,6 +203,7 @@ impl Scanner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::control::{EndTxnMarker, end_txn_batch};
     use crate::wire::records::BatchBuilder;
 
     #[test]
@@ -215,5 +220,19 @@ mod tests {
             scanner.note(BatchHeader::new(&batch.finish()).unwrap(), size);
         }
         assert_eq!((scanner.result.gaps, scanner.result.scanned_to), (vec![1..10, 11..20], 21));
+    }
+
+    #[test]
+    fn a_batch_that_has_lost_records_and_a_repaired_marker_are_gaps() {
+        let marker =
+            |at, time| end_txn_batch(at, 0, 7, 0, EndTxnMarker { commit: false, coordinator_epoch: 0 }, time);
+        let mut cleaned = BatchBuilder::new(3);
+        cleaned.append(0, None, None);
+        cleaned.keep_last_offset_delta(1);
+        let mut scanner = Scanner::new(0);
+        for batch in [marker(0, 5), marker(1, -1), marker(2, 5), cleaned.finish()] {
+            scanner.note(BatchHeader::new(&batch).unwrap(), MERGE_BYTES);
+        }
+        assert_eq!(scanner.result.gaps, [1..2, 3..5]);
     }
 }
