@@ -11,13 +11,14 @@ use futures_util::future::{join, join_all};
 
 use super::report::{Finding, FindingKind, is_denial};
 use super::site::{OffsetQuery, Patience, Site};
-use crate::admin::{AdminError, KafkaError, Target};
+use crate::admin::mirrors::{MirrorView, describe_one};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{ListGroupsRequest, OffsetFetchRequest};
 use crate::schema::mirror::NameMatcher;
 use crate::schema::text;
 use crate::telemetry::text::counted;
-use crate::types::{CollectBTree, ErrorCode, NodeId, Offset, TopicPartition};
+use crate::types::{CollectBTree, ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 
 const GROUPS_PER_REQUEST: usize = 100;
 /// Bounds the offsets that are kept from one round to the next.
@@ -29,8 +30,11 @@ pub(in crate::admin::mirrors) struct ListedGroup {
 }
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
+type UnmovedPartitions = BTreeMap<String, BTreeMap<TopicId, Vec<PartitionIndex>>>;
 
 pub(super) struct GroupCheck<'a> {
+    pub(super) client: &'a AdminClient,
+    pub(super) view: &'a MirrorView,
     pub(super) source: &'a Site,
     pub(super) copy: &'a Site,
     pub(super) selected: &'a NameMatcher,
@@ -110,10 +114,21 @@ impl GroupCheck<'_> {
         (findings, state.readers)
     }
 
+    /// By group, the partitions that must match although the group is local. Each round reads them, since a commit removes one.
+    async fn unmoved_partitions(&self) -> Result<UnmovedPartitions, AdminError> {
+        if self.moved.is_empty() {
+            return Ok(UnmovedPartitions::new());
+        }
+        let view = Box::pin(describe_one(self.client, &self.view.mirror.name, Some(&[]))).await?;
+        let groups = view.sync.into_iter().flat_map(|it| it.groups);
+        Ok(groups.map(|it| (it.group, it.unmoved_partitions)).collect_btree())
+    }
+
     /// The first round reads all groups, and the later ones those that differed.
     async fn round(&self, state: &mut State, is_first: bool) -> Result<(), AdminError> {
         let (theirs, ours) = join(list(self.source), list(self.copy)).await;
         let (theirs, ours) = (theirs?, ours?);
+        let unmoved = self.unmoved_partitions().await?;
         let differing: BTreeSet<String> = state.mismatches.keys().map(|it| it.0.clone()).collect_btree();
         let is_wanted =
             |name: &&str| if is_first { self.selected.matches(name) } else { differing.contains(*name) };
@@ -157,6 +172,11 @@ impl GroupCheck<'_> {
                 let (has_moved, is_active) =
                     (self.moved.contains(name), ours.get(name).is_some_and(|it| it.has_members));
                 for (partition, offset) in wanted {
+                    let is_unmoved = unmoved
+                        .get(name)
+                        .and_then(|it| it.get(&self.view.topic(&partition.topic)?.topic.id))
+                        .is_some_and(|it| it.binary_search(&partition.partition).is_ok());
+                    let has_moved = has_moved && !is_unmoved;
                     let (local, key) = (actual.get(&partition).copied(), (name.to_owned(), partition));
                     let source = match state.mismatches.get(&key) {
                         Some(seen) => offset.min(*seen.source.start())..=offset.max(*seen.source.end()),

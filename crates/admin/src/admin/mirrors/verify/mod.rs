@@ -236,6 +236,8 @@ impl Verifier<'_> {
         let newer = super::describe_one(self.client, &self.request.mirror, Some(&[])).await.ok();
         let groups = newer.as_ref().unwrap_or(&self.view).sync.iter().flat_map(|it| &it.groups);
         let check = GroupCheck {
+            client: self.client,
+            view: &self.view,
             source: &self.source,
             copy: &self.copy,
             selected,
