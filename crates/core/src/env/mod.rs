@@ -31,6 +31,7 @@ mod reserved_port;
 pub mod rng;
 pub mod shortage;
 pub mod signal;
+pub mod slabs;
 mod stealable;
 pub mod tasks;
 mod thread_yield;

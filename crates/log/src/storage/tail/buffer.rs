@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::env::aligned::{AlignedBuf, block_bytes};
+use crate::env::aligned::block_bytes;
+use crate::env::slabs::{SlabBuf, Slabs};
 use crate::types::Threshold;
 
 /// The size of a chunk, which is a multiple of [`block_bytes`].
@@ -14,24 +15,32 @@ pub(super) fn chunk_bytes() -> usize {
     Threshold::TailChunkBytes.or(32 << 10)
 }
 
+/// The memory from which the chunks of a log directory are taken.
+pub(super) struct ChunkSource {
+    /// How many more chunks the budget allows.
+    pub(super) free: AtomicUsize,
+    pub(super) slabs: Slabs,
+}
+
 pub(super) struct Chunk {
-    bytes: AlignedBuf,
-    /// The count of free chunks that this one was taken from. A snapshot's copy has none.
-    budget: Option<Arc<AtomicUsize>>,
+    bytes: SlabBuf,
+    source: Arc<ChunkSource>,
+    /// False for a snapshot's copy, which lasts for one system call and is outside the budget.
+    is_counted: bool,
 }
 
 impl Chunk {
-    /// Returns `None` if `budget` is used up.
-    pub(super) fn allocate(budget: &Arc<AtomicUsize>) -> Option<Chunk> {
-        budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
-        Some(Chunk { bytes: AlignedBuf::with_capacity(chunk_bytes()), budget: Some(Arc::clone(budget)) })
+    /// Returns `None` if the budget is used up.
+    pub(super) fn allocate(source: &Arc<ChunkSource>) -> Option<Chunk> {
+        source.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
+        Some(Chunk { bytes: source.slabs.take(), source: Arc::clone(source), is_counted: true })
     }
 }
 
 impl Drop for Chunk {
     fn drop(&mut self) {
-        if let Some(budget) = &self.budget {
-            budget.fetch_add(1, Ordering::Relaxed);
+        if self.is_counted {
+            self.source.free.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -113,10 +122,10 @@ impl Buffer {
         };
         let copy = |open: &Chunk| {
             let padded = open.bytes.len().next_multiple_of(block_bytes()) - skipped;
-            let mut bytes = AlignedBuf::with_capacity(padded);
+            let mut bytes = open.source.slabs.take();
             bytes.extend_from_slice(&open.bytes[skipped..]);
             bytes.pad_to(padded);
-            Chunk { bytes, budget: None }
+            Chunk { bytes, source: Arc::clone(&open.source), is_counted: false }
         };
         Buffer {
             start: start + skipped as u64,

@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::buffer::{Chunk, chunk_bytes};
+use super::buffer::{Chunk, ChunkSource, chunk_bytes};
+use crate::env::slabs::Slabs;
 use crate::types::Ms;
 
 /// A tail's last chunk cannot be evicted, so tails may number only this fraction of the chunks.
@@ -19,7 +20,7 @@ pub(super) trait Pooled: Send + Sync {
 
 /// See the module. Its lock is taken before a tail's.
 pub(in crate::storage) struct TailPool {
-    free_chunks: Arc<AtomicUsize>,
+    chunks: Arc<ChunkSource>,
     chunks_max: usize,
     tails: Mutex<Vec<Weak<dyn Pooled>>>,
     /// The length of `tails`, for callers that hold a tail's lock.
@@ -29,13 +30,13 @@ pub(in crate::storage) struct TailPool {
 impl TailPool {
     pub(in crate::storage) fn new(bytes: u64) -> Arc<TailPool> {
         let chunks_max = bytes as usize / chunk_bytes();
-        let free_chunks = Arc::new(chunks_max.into());
-        Arc::new(TailPool { free_chunks, chunks_max, tails: Mutex::default(), count: AtomicUsize::new(0) })
+        let chunks = Arc::new(ChunkSource { free: chunks_max.into(), slabs: Slabs::new(chunk_bytes()) });
+        Arc::new(TailPool { chunks, chunks_max, tails: Mutex::default(), count: AtomicUsize::new(0) })
     }
 
     /// The bytes that the tails hold.
     pub(in crate::storage) fn used_bytes(&self) -> usize {
-        (self.chunks_max - self.free_chunks.load(Ordering::Relaxed)) * chunk_bytes()
+        (self.chunks_max - self.chunks.free.load(Ordering::Relaxed)) * chunk_bytes()
     }
 
     /// True if another tail may begin.
@@ -58,11 +59,12 @@ impl TailPool {
 
     /// Returns `count` empty chunks, or `None` if there are too few.
     pub(super) fn take(&self, count: usize) -> Option<Vec<Chunk>> {
-        (0..count).map(|_| Chunk::allocate(&self.free_chunks)).collect()
+        (0..count).map(|_| Chunk::allocate(&self.chunks)).collect()
     }
 
-    /// Releases the idle tails.
+    /// Releases the idle tails, and the memory that the last tick has freed.
     pub(in crate::storage) fn tick(&self, now: Ms) {
+        self.chunks.slabs.trim();
         // The last reference to a file may be among these, and closing a file can block.
         let mut visited = Vec::new();
         let mut tails = self.tails.lock();
