@@ -66,8 +66,9 @@ impl<'a> MirrorSteps<'a> {
     pub(in crate::replica) fn truncate_mirror(&self) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, _) = self.lock_in(TopicState::Truncating)?;
         if let Some(offset) = state.diverged_from() {
-            self.partition
-                .truncate_as_leader(&mut state, |log| log.mirror_copy().truncate_diverged(offset))?;
+            self.partition.truncate_as_leader(&mut state, |log| {
+                log.mirror_copy().truncate_diverged_as_leader(offset)
+            })?;
             let sync = state.log.is_dirty();
             self.partition.unlock(state, sync);
             return Ok(None);

@@ -113,6 +113,29 @@ async fn every_replica_is_compacted_and_a_late_one_takes_the_gaps() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_formerly_compacted_follower_is_refetched_after_an_unclean_election() {
+    let cluster = with_compacted_partition();
+    cluster.write_keys(1, 0..RECORDS / 3).await;
+    cluster.crash(3, false).await;
+    cluster.elect(1, &[1, 2]);
+    cluster.write_keys(1, RECORDS / 3..RECORDS).await;
+    let whole = cluster.bytes(1);
+    cluster.begin_to_compact(2);
+    cluster.until("a compacted log", |cluster| cluster.bytes(2) < whole / 4).await;
+    let cleanup = CleanupPolicy { delete: true, compact: false };
+    let config = LogConfig { cleanup, ..LogConfig::clone(&cluster.settings.log) };
+    cluster.partition(2).lock().log().set_config(Arc::new(config));
+
+    cluster.crash(1, false).await;
+    cluster.start(3);
+    cluster.elect(3, &[3]);
+    cluster.until_in_sync(&[2, 3]).await;
+    assert_eq!(cluster.known(3).len(), KEYS);
+    assert_eq!(cluster.known(2), cluster.known(3));
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_damaged_log_is_mended_and_holds_up_no_other() {
     let cluster = with_compacted_partition();
     cluster.write_keys(1, 0..RECORDS).await;

@@ -223,15 +223,24 @@ impl<'a> MirrorCopy<'a> {
         }
     }
 
-    /// Removes the diverged records of a failback, from `offset` on. Blocks.
+    /// Removes a follower's diverged records from `offset` on, in a failback or after an unclean election. Blocks.
     ///
     /// A compacted log is emptied, because diverged records may have replaced older values. A replica cannot rule that out: it may have
-    /// fetched the log after another replica compacted it. Only the current policy counts, because the command predicts this and reads
-    /// the other cluster's copy back first. It passes offset 0 if earlier compaction requires a new copy.
+    /// fetched the log after another replica compacted it. Compaction under an earlier `cleanup.policy` counts too.
     pub(crate) fn truncate_diverged(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.log.ready()?;
-        let is_compacted =
-            self.log.config().cleanup.compact || (offset == 0 && self.log.dir().cleaned_to() > Some(0));
+        self.truncate_or_empty(offset, self.log.dir().cleaned_to() > Some(offset))
+    }
+
+    /// The same for the leader in a failback, which cannot fetch every record again. Only the current policy counts, because the command
+    /// predicts this and reads the other cluster's copy back first. It passes offset 0 if earlier compaction requires a new copy.
+    pub(crate) fn truncate_diverged_as_leader(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.log.ready()?;
+        self.truncate_or_empty(offset, offset == 0 && self.log.dir().cleaned_to() > Some(0))
+    }
+
+    fn truncate_or_empty(&mut self, offset: Offset, was_compacted: bool) -> Result<(), StorageError> {
+        let is_compacted = self.log.config().cleanup.compact || was_compacted;
         if offset >= self.log.offsets().end() || !is_compacted {
             return self.log.truncate(offset, RemovedSegments::Deleted);
         }
