@@ -333,8 +333,9 @@ impl Planner<'_> {
             return offsets;
         }
         for (topic, index, copy) in local.unheld.iter().flat_map(|it| each(&it.offsets)) {
-            if let Some(last) = agreed.get_mut(&(topic, index)).filter(|_| copy.is_copied) {
-                *last = copy.offset;
+            let is_equal = get(&source.offsets, topic, index).is_some_and(|it| it.offset == copy.offset);
+            if copy.is_copied && (is_equal || agreed.contains_key(&(topic, index))) {
+                agreed.insert((topic, index), copy.offset);
             }
         }
         for (topic, index, here) in each(&local.offsets).filter(|it| self.is_forwarding(it.0)) {

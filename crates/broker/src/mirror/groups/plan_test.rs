@@ -261,3 +261,19 @@ fn a_local_commit_ahead_of_the_source_is_reported_unless_it_is_progress() {
     moved.commit(95);
     assert_eq!(moved.round(30), (Some(95), false, true));
 }
+
+#[test]
+fn a_local_rewind_of_a_copied_offset_is_written_back_after_a_coordinator_change() {
+    let (image, bounds, mut agreed) = (image(Forwarding), ByPartition::new(), AgreedOffsets::new());
+    let planner = Planner { mirror: "dr", image: &image, bounds: &bounds, source_ends: &SourceEnds::new() };
+    let stored = StoredOffset { offset: 80, version: 1, is_copied: true };
+    let unheld = UnheldGroup { offsets: [(TOPIC, [(0, stored)].into())].into(), ..UnheldGroup::default() };
+    let copied =
+        LocalGroup { offsets: ByPartition::new(), unheld: Some(unheld), ..local(Moved, Exact, 80, 0) };
+    let (there, history) = (source(80, 0), GroupHistory::default());
+    assert!(planner.write_back(&copied, &there, &history, &mut agreed).is_empty());
+    assert_eq!(
+        planner.write_back(&local(Moved, Exact, 20, 0), &there, &history, &mut agreed),
+        offsets(20, -1)
+    );
+}

@@ -177,8 +177,7 @@ impl MirrorCall<'_, '_> {
         let stored = |it: &CommittedOffset| StoredOffset {
             offset: it.offset,
             version: it.at,
-            is_copied: origin::is_copied(it)
-                || self.state(id).and(record).is_some_and(|record| it.at < record.at),
+            is_copied: origin::is_copied(it),
         };
         for (topic, partitions) in self.own_topics(id) {
             let valid = partitions.iter().filter(|(_, it)| is_for(it, topic.id));
@@ -267,7 +266,7 @@ impl MirrorCall<'_, '_> {
         for (topic, positions) in write.offsets {
             let topic = self.cx.cluster.topics().get_by_id(topic).ok_or(TOPIC_CHANGED)?;
             let is_read = self.is_read(id, topic);
-            for (index, (version, position)) in positions {
+            for (index, (version, copied)) in positions {
                 let stored = self.hard.offsets.get(id, &topic.name, index).filter(|it| is_for(it, topic.id));
                 if stored.map(|it| it.at) != version
                     || (is_read && stored.is_some())
@@ -275,7 +274,9 @@ impl MirrorCall<'_, '_> {
                 {
                     return Err(GROUP_CHANGED);
                 }
-                records.push(self.offset_record(id, topic, index, position));
+                // An equal local commit only gets the mark. Its metadata may be newer than the source's.
+                let kept = stored.filter(|it| it.offset == copied.offset).map(position);
+                records.push(self.offset_record(id, topic, index, kept.unwrap_or(copied)));
             }
         }
         if !records.iter().all(|it| it.fits(self.cx.max_batch_bytes)) {

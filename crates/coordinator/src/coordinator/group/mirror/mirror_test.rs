@@ -301,3 +301,40 @@ fn the_origin_of_an_offset_is_stored_in_a_field_that_other_readers_skip() {
     shard.commit("", -1, 20).unwrap();
     assert_eq!(is_copied(&mut shard), (false, false));
 }
+
+#[test]
+fn an_equal_commit_keeps_its_metadata_when_it_becomes_a_copy() {
+    let mut shard = TestShard::following();
+    shard.commit("", -1, 7).unwrap();
+    let stored = |shard: &TestShard| {
+        shard.hard.offsets.get("g", "t", 0).map(|it| (it.offset, it.leader_epoch, it.metadata.to_string()))
+    };
+    let before = stored(&shard);
+    let version = shard.local().unheld.unwrap().offsets[&TOPIC][&0].version;
+    let position = Position { offset: 7, epoch: 42, metadata: "from the source".to_owned() };
+    let offsets = [(TOPIC, [(0, (Some(version), position))].into())].into();
+    shard.call(
+        1,
+        ShardCall::CopyOffsets(vec![("g".to_owned(), OffsetsWrite { topics: Vec::new(), offsets })]),
+    );
+    assert!(shard.local().unheld.unwrap().offsets[&TOPIC][&0].is_copied);
+    assert_eq!(stored(&shard), before);
+}
+
+#[test]
+fn the_hold_of_another_mirror_does_not_turn_a_local_commit_into_a_copy() {
+    let mut shard = TestShard::following();
+    shard.commit("", -1, 80).unwrap();
+    shard.image = image_with(Mirroring, "second");
+    // A failback holds every group with an offset on its topics, whatever the group has committed elsewhere.
+    let second = GroupMirror {
+        mirror: "second".to_owned(),
+        topics: [OTHER_TOPIC].into(),
+        ..state(Following, Provisional)
+    };
+    shard.run(|hard, soft, cx, out| {
+        super::hold::store(hard, soft, cx, &"g".into(), vec![second], out);
+    });
+    assert_eq!(shard.hard.holding_mirror("g"), Some("second"));
+    assert!(!shard.local().unheld.unwrap().offsets[&TOPIC][&0].is_copied);
+}

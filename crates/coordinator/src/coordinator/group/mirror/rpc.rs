@@ -113,7 +113,7 @@ pub struct StoredOffset {
     pub offset: Offset,
     /// The log offset of its record.
     pub version: Offset,
-    /// True if a mirror has written it, or it is from before the end of the hold.
+    /// True if its record has the mark of a mirror.
     pub is_copied: bool,
 }
 
