@@ -22,6 +22,7 @@ fn switch_request(mirror: &str) -> SwitchRequest {
         topics: None,
         dry_run: false,
         accepts_differences: false,
+        accepts_acl_differences: false,
         timeout: 2 * ROUNDS,
         on_progress: |_| {},
     }
@@ -44,6 +45,50 @@ fn a_promotion_waits_until_a_revoked_grant_is_removed() {
 }
 
 #[test]
+fn a_revoked_grant_that_the_mirror_does_not_own_stays_and_stops_a_promotion_early() {
+    with_clusters(1, async |_, source, target| {
+        source.add_acls(&[acl("ALLOW", "ALL", "a"), for_bob("a")]).await;
+        target.add_acls(&[for_bob("a")]).await;
+        target.mirror(source, with_acls()).await;
+        sleep(ROUNDS).await;
+        acls::delete(&source.admin, &for_bob("a")).await.unwrap();
+        let promote = async |request: SwitchRequest| {
+            Box::pin(mirrors::promote(&target.admin, &request)).await.unwrap().topics.remove(0).error
+        };
+        let began = tokio::time::Instant::now();
+        let error = promote(switch_request("dr")).await.unwrap().to_string();
+        assert!(began.elapsed() < ROUNDS && names_bob(target));
+        assert!(
+            error.contains("User:bob ALLOW READ LITERAL a") && error.contains("--accept-acl-differences"),
+            "{error}"
+        );
+        let dry_run = || SwitchRequest { dry_run: true, ..switch_request("dr") };
+        assert!(promote(SwitchRequest { accepts_acl_differences: true, ..dry_run() }).await.is_none());
+        let alter = acls::Acl { operation: "ALTER", ..on("CLUSTER", "kafka-cluster", for_bob("")) };
+        target.add_acls(&[alter]).await;
+        assert!(promote(dry_run()).await.is_none());
+    });
+}
+
+#[test]
+fn accepting_acl_differences_does_not_accept_a_stale_group() {
+    with_clusters(1, async |_, source, target| {
+        source.write("a", 0, 3);
+        target.mirror(source, MirrorOptions::default()).await;
+        sleep(ROUNDS).await;
+        let group = crate::admin::groups::Group { id: "g".to_owned(), ..Default::default() };
+        for (cluster, offset) in [(target, 0), (source, 2)] {
+            let offsets = [(("a".to_owned(), 0), offset)].into();
+            crate::admin::group_offsets::commit(&cluster.admin, &group, &offsets).await.unwrap();
+        }
+        sleep(ROUNDS).await;
+        let request = SwitchRequest { dry_run: true, accepts_acl_differences: true, ..switch_request("dr") };
+        let promoted = Box::pin(mirrors::promote(&target.admin, &request)).await.unwrap();
+        assert_eq!(promoted.topics[0].differences[0].kind, FindingKind::GroupOffset);
+    });
+}
+
+#[test]
 fn nothing_is_created_or_promoted_while_the_acl_sync_fails() {
     with_clusters(1, async |_, source, target| {
         target.mirror(source, with_acls()).await;
@@ -57,23 +102,27 @@ fn nothing_is_created_or_promoted_while_the_acl_sync_fails() {
 }
 
 #[test]
-fn a_failback_compares_prefixes_and_then_follows_revocations() {
+fn a_failback_compares_prefixes_unless_acl_differences_are_accepted() {
     with_clusters(1, async |net, source, target| {
         source.add_acls(&[acl("ALLOW", "ALL", "a"), for_bob("a"), for_bob("hr.")]).await;
         target.mirror(source, with_acls()).await;
         target.act(TopicAction::Failover).await;
         target.reaches("a", TopicState::Stopped).await;
         acls::delete(&target.admin, &for_bob("hr.")).await.unwrap();
-        let (cli, other, request) = (env(net, "cli"), access("target-1:9092"), switch_request("back"));
-        let fail_back = async || {
+        let (cli, other) = (env(net, "cli"), access("target-1:9092"));
+        let fail_back = async |dry_run, accepts_acl_differences| {
+            let request = SwitchRequest { dry_run, accepts_acl_differences, ..switch_request("back") };
             let failback = mirrors::failback(&cli, &source.admin, &target.admin, &other, &request);
             Box::pin(failback).await.unwrap().topics.remove(0).result
         };
-        assert!(fail_back().await.is_err_and(|it| it.to_string().contains("on topic hr.* here")));
+        let error = fail_back(false, false).await.err().unwrap().to_string();
+        assert!(
+            error.contains("User:bob ALLOW READ PREFIXED hr.") && error.contains("--accept-acl-differences"),
+            "{error}"
+        );
+        assert!(fail_back(true, true).await.is_ok());
         acls::delete(&source.admin, &for_bob("hr.")).await.unwrap();
-        assert!(fail_back().await.is_ok());
-        acls::delete(&target.admin, &for_bob("a")).await.unwrap();
-        until("the grant is revoked at the former source", &|| !names_bob(source)).await;
+        assert!(fail_back(false, false).await.is_ok());
     });
 }
 

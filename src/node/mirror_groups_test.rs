@@ -270,6 +270,7 @@ fn a_failback_stops_for_a_running_share_group_and_rewinds_an_empty_one() {
             topics: None,
             dry_run: false,
             accepts_differences: false,
+            accepts_acl_differences: false,
             timeout: ROUNDS,
             on_progress: |_| {},
         };

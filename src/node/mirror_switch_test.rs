@@ -15,6 +15,7 @@ fn request(mirror: &str, topic: Option<&str>) -> mirrors::SwitchRequest {
         topics,
         dry_run: false,
         accepts_differences: false,
+        accepts_acl_differences: false,
         timeout: ROUNDS,
         on_progress: |_| {},
     }

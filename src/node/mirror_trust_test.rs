@@ -160,6 +160,7 @@ fn a_failback_keeps_the_records_before_the_start_time_and_follows_a_longer_reten
             topics: None,
             dry_run: false,
             accepts_differences: false,
+            accepts_acl_differences: false,
             timeout: ROUNDS,
             on_progress: |_| {},
         };

@@ -276,7 +276,7 @@ fn a_lost_source_fails_its_copy_but_a_lost_right_does_not() {
 fn acls_are_copied_once_and_missing_users_are_listed() {
     with_clusters(1, async |_, source, target| {
         let (copied, own) = (acl("ALLOW", "ALL", "a"), acl("ALLOW", "READ", "a"));
-        source.add_acls(std::slice::from_ref(&copied)).await;
+        source.add_acls(&[copied.clone(), own.clone()]).await;
         target.add_acls(std::slice::from_ref(&own)).await;
         let user = ScramCredentialUpsertion::default()
             .with_name("alice".into())
@@ -291,6 +291,7 @@ fn acls_are_copied_once_and_missing_users_are_listed() {
         assert_eq!(before.mirrored_acls("dr").len(), 1);
         sleep(ROUNDS).await;
         assert_eq!(target.nodes[0].image().offset(), before.offset());
+        acls::delete(&source.admin, &own).await.unwrap();
         acls::delete(&source.admin, &copied).await.unwrap();
         until("the ACL is removed", &|| target.nodes[0].image().mirrored_acls("dr").is_empty()).await;
         assert!(Vec::from_iter(acls::list(&target.admin, &[]).await.unwrap()) == [own]);

@@ -39,6 +39,7 @@ fn request(mirror: &str, topic: Option<u32>) -> SwitchRequest {
         topics: topic.map(|it| vec![topic_name(it)]),
         dry_run: false,
         accepts_differences: false,
+        accepts_acl_differences: false,
         timeout: COMMAND_TIMEOUT,
         on_progress,
     }

@@ -34,6 +34,9 @@ pub(super) struct VerifiedArgs {
     /// Continue although the verification finds differences or fails
     #[arg(long)]
     accept_differences: bool,
+    /// Continue although the ACLs differ or cannot be compared. Other differences still stop the command
+    #[arg(long)]
+    accept_acl_differences: bool,
 }
 
 #[derive(clap::Args)]
@@ -65,6 +68,7 @@ impl SwitchArgs {
             topics,
             dry_run: self.confirmation.dry_run,
             accepts_differences: false,
+            accepts_acl_differences: false,
             timeout: Duration::from_millis(self.timeout.unsigned_abs()),
             on_progress: |line| Output::new(false).note(line),
         })
@@ -112,6 +116,7 @@ pub(super) async fn promote(
     let mut request =
         args.switch.request(cx, client, "Promote", "Clients cannot return to the source afterwards.").await?;
     request.accepts_differences = args.accept_differences;
+    request.accepts_acl_differences = args.accept_acl_differences;
     let Switched { topics, warnings } = Box::pin(mirrors::promote(client, &request)).await?;
     print_switch(cx, &items(cx, &topics), &warnings, request.dry_run, ["promote", "Promoted"], &topic_name);
     Ok(())
@@ -177,6 +182,7 @@ pub(super) async fn failback(
     let effect = "They become read-only here, and their diverged records move to new topics.";
     let mut request = args.verified.switch.confirmed(cx, &mut candidates.topics(), "Fail back", effect)?;
     request.accepts_differences = args.verified.accept_differences;
+    request.accepts_acl_differences = args.verified.accept_acl_differences;
     let Switched { topics, warnings } =
         Box::pin(mirrors::failback(cx.env, client, &other, &source, &request)).await?;
     let items: Vec<_> = topics.iter().map(|it| cx.out.item(json::FailedBack::new(it), &it.result)).collect();

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join;
-use tokio::time::Instant;
 
 use super::verify::access::{self, AclIndex, Resources};
 use super::verify::groups;
+use super::verify::report::AclIssue;
 use super::verify::site::Site;
-use super::waiting::Waiter;
 use super::{Finding, FindingKind, MirrorView, SwitchRequest, describe};
 use crate::admin::items::has_code;
 use crate::admin::topics::{self, Topic};
@@ -19,7 +18,6 @@ use crate::types::{CollectBTree, ErrorCode};
 
 /// The start of the coordinator's error while it cannot copy the ACLs.
 const SYNC_ERROR: &str = "Cannot sync ACLs";
-const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a failback is about to copy.
 pub(super) struct Selection<'a> {
@@ -61,23 +59,39 @@ pub(super) async fn wider_access(
     Ok(Some(access::differences(&theirs, &ours, &Resources { topics, groups, selected_groups }, true)))
 }
 
-/// Waits for a round of the coordinator that began after `since`. It adopts the grants that both clusters have, and only those can
-/// be revoked later. If the wait fails, the next promotion still compares the access.
-pub(super) async fn await_adoption(client: &AdminClient, request: &SwitchRequest, since: Instant) {
-    let pending = |view: &MirrorView| {
-        let age_ms = view.sync.as_ref().and_then(|it| it.topics_age_ms);
-        let is_synced = age_ms.is_some_and(|ms| u128::from(ms.unsigned_abs()) <= since.elapsed().as_millis());
-        Vec::from_iter(
-            (view.mirror.options.copy_acls && !is_synced).then(|| "the ACLs are not synced yet".to_owned()),
-        )
+/// True if the mirror will not remove a grant among the `obstacles`: while the comparison waited for `wait`, a sync of the ACLs
+/// found nothing to change.
+pub(super) fn is_permanent(view: &MirrorView, obstacles: &[Finding], wait: Duration) -> bool {
+    let age_ms = view.sync.as_ref().and_then(|it| it.settled_acls_age_ms);
+    age_ms.is_some_and(|ms| u128::from(ms.unsigned_abs()) <= wait.as_millis())
+        && obstacles.iter().any(|it| it.acl_issue == Some(AclIssue::Wider))
+}
+
+/// The sentence that tells how to resolve the `obstacles` that concern ACLs. It is empty if there are none.
+pub(super) fn advice(obstacles: &[Finding]) -> &'static str {
+    if obstacles.iter().any(|it| it.acl_issue == Some(AclIssue::Wider)) {
+        ". Remove the grants that the other cluster lacks with `ottla acls remove`, add its denials, or pass --accept-acl-differences"
+    } else if obstacles.iter().any(|it| it.acl_issue.is_some()) {
+        ". To keep this cluster's ACLs as they are, pass --accept-acl-differences"
+    } else {
+        ""
+    }
+}
+
+/// Removes the findings about ACLs that do not stop the switch, and returns them as warnings.
+pub(super) fn take_accepted(request: &SwitchRequest, findings: &mut Vec<Finding>) -> Vec<String> {
+    let is_accepted = |it: &mut Finding| {
+        it.acl_issue.is_some_and(|issue| request.accepts_acl_differences || issue == AclIssue::Administrator)
     };
-    drop(Waiter::new(client, request, SYNC_TIMEOUT.min(request.timeout)).until(&pending).await);
+    findings.extract_if(.., is_accepted).map(|it| it.message).collect()
 }
 
 /// A failing ACL sync stops a promotion also if the access cannot be compared.
 pub(super) fn sync_failures(view: &MirrorView) -> Vec<Finding> {
     let errors = view.sync.iter().flat_map(|it| &it.errors).filter(|it| it.starts_with(SYNC_ERROR));
-    errors.map(|it| Finding::new(FindingKind::Unreadable, None, it.clone())).collect()
+    errors
+        .map(|it| Finding::new(FindingKind::Unreadable, None, it.clone()).about_acls(AclIssue::Unchecked))
+        .collect()
 }
 
 /// Removes the differences that the mirror causes on purpose, and returns them as warnings. It narrows patterns to the groups that it
@@ -106,7 +120,7 @@ pub(super) async fn take_intended(
         groups.filter(|it| it.location == GroupLocation::Source).map(|it| &it.group).collect_btree();
     let is_intended = |it: &mut Finding| {
         let is_held = it.group.as_ref().is_some_and(|name| held.contains(name));
-        is_candidate(it) && !is_held && (has_switched || !access::is_wider(it))
+        is_candidate(it) && !is_held && (has_switched || it.acl_issue != Some(AclIssue::Wider))
     };
     findings.extract_if(.., is_intended).map(|it| it.message).collect()
 }

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::access_check::{Selection, await_adoption, wider_access};
+use super::access_check::{self, Selection, wider_access};
 use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
@@ -17,6 +17,7 @@ use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
 use super::share_rewind;
+use super::verify::report::AclIssue;
 use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
@@ -185,12 +186,12 @@ fn stopped(results: Results, verdict: Verdict) -> Switched<FailbackTopic> {
 
 fn obstacle(findings: &[Finding]) -> KafkaError {
     let mut why = summary(&Vec::from_iter(findings.iter().map(|it| it.message.clone())));
-    if findings.iter().any(|it| it.kind == FindingKind::Access) {
+    why.push_str(access_check::advice(findings));
+    if findings.iter().any(|it| it.acl_issue.is_none()) {
         why.push_str(
-            ". Remove the grants that the other cluster lacks with `ottla acls remove`, or add its denials",
+            ". With --accept-differences the failback continues, and saves the records that it removes",
         );
     }
-    why.push_str(". With --accept-differences the failback continues, and saves the records that it removes");
     KafkaError::new(ErrorCode::OperationNotAttempted, why)
 }
 
@@ -307,14 +308,17 @@ impl Failback<'_> {
             groups: original.map_or(&options.groups, |it| &it.groups),
         };
         let findings = wider_access(self.client, self.other, selection).await.unwrap_or_else(|error| {
-            Some(vec![Finding::new(
-                FindingKind::Unreadable,
-                None,
-                format!("Cannot compare the ACLs: {error}"),
-            )])
+            Some(vec![
+                Finding::new(FindingKind::Unreadable, None, format!("Cannot compare the ACLs: {error}"))
+                    .about_acls(AclIssue::Unchecked),
+            ])
         });
         options.copy_acls = copying.is_some() && findings.is_some();
-        Verdict::new(findings.unwrap_or_default(), self.request.accepts_differences || copying.is_none())
+        let mut findings = findings.unwrap_or_default();
+        let accepted = access_check::take_accepted(self.request, &mut findings);
+        let mut verdict = Verdict::new(findings, self.request.accepts_differences || copying.is_none());
+        verdict.warnings.extend(accepted);
+        verdict
     }
 
     /// Reads the shared records back from the other cluster, unless that has been done for the same truncation.
@@ -474,7 +478,6 @@ impl Failback<'_> {
                 .collect()
         };
         let view = self.waiter().until(&unfenced).await?;
-        let fenced_at = Instant::now();
         let (mut truncations, mut waiter) = (Vec::new(), self.waiter());
         for pair in &pairs {
             let name = &pair.local.name;
@@ -506,7 +509,6 @@ impl Failback<'_> {
         let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
         results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
         self.await_copying(results).await?;
-        await_adoption(self.client, self.request, fenced_at).await;
         Ok(shares.warnings)
     }
 

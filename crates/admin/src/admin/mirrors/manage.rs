@@ -109,6 +109,7 @@ async fn wait(
         topics: None,
         dry_run: false,
         accepts_differences: false,
+        accepts_acl_differences: false,
         timeout,
         on_progress: |_| {},
     };

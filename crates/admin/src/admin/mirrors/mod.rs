@@ -38,6 +38,8 @@ pub struct SwitchRequest {
     pub dry_run: bool,
     /// A promotion or a failback continues although its verification finds differences, or fails.
     pub accepts_differences: bool,
+    /// Like `accepts_differences`, but only for the findings about ACLs.
+    pub accepts_acl_differences: bool,
     pub timeout: Duration,
     /// Receives a line of progress every few seconds.
     pub on_progress: fn(&str),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::readiness::is_writable;
-use super::verify::report::{Finding, FindingKind, Progress};
+use super::verify::report::{AclIssue, Finding, FindingKind, Progress};
 use super::waiting::CHECK_TIME_MIN;
 use super::{MirrorView, SwitchRequest, VerifyRequest, access_check, verify};
 use crate::admin::AdminClient;
@@ -14,7 +14,7 @@ use crate::types::CollectBTree;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Covers a round of the mirror's coordinator, also in a dry run.
-const WAIT: Duration = Duration::from_secs(7);
+pub(super) const WAIT: Duration = Duration::from_secs(7);
 
 /// The findings of a verification, by their effect on a switch.
 #[derive(Default)]
@@ -84,14 +84,21 @@ pub(super) async fn run(
     };
     findings.retain(|it| !it.topic.as_ref().and_then(|name| view.topic(name)).is_some_and(is_writable));
     let intended = access_check::take_intended(client, view, &mut findings).await;
-    if is_incomplete && findings.iter().all(|it| it.kind.is_limitation()) {
+    // The access is compared last. If a difference in it is listed, then only other such differences are omitted.
+    let explains_omissions = |it: &Finding| match it.acl_issue {
+        None => !it.kind.is_limitation(),
+        Some(AclIssue::Unchecked) => false,
+        Some(issue) => request.accepts_acl_differences || issue != AclIssue::Administrator,
+    };
+    if is_incomplete && !findings.iter().any(explains_omissions) {
         let message = "Cannot check the copy: too many differences. Promote fewer topics with --topics";
         findings.push(Finding::new(FindingKind::Unreadable, None, message.to_owned()));
     }
-    findings.extend(stale_groups(view, &findings));
     findings.extend(access_check::sync_failures(view));
+    let accepted = access_check::take_accepted(request, &mut findings);
+    findings.extend(stale_groups(view, &findings));
     let mut verdict = Verdict::new(findings, request.accepts_differences);
-    verdict.warnings.extend(intended);
+    verdict.warnings.extend(intended.into_iter().chain(accepted));
     Verdict { is_overdue, ..verdict }
 }
 

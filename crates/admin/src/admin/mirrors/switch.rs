@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::access_check;
 use super::manage::{check_settings, reject_conflicts, undiscovered};
 use super::promotion_check::{self, Verdict};
 use super::readiness::{blockers, is_writable, state_of};
@@ -166,7 +167,8 @@ pub async fn promote(
         };
         let is_final = request.dry_run
             || view.topics.iter().any(needs_operator)
-            || verdict.obstacles.iter().any(|it| !it.kind.may_pass());
+            || verdict.obstacles.iter().any(|it| !it.kind.may_pass())
+            || access_check::is_permanent(&view, &verdict.obstacles, promotion_check::WAIT);
         if is_final || !waiter.pause(&reasons).await {
             return Ok(Switched { topics: not_promoted(&view, &reasons, verdict.obstacles)?, warnings });
         }
@@ -245,14 +247,20 @@ fn not_promoted(
 ) -> Result<Vec<SwitchedTopic>, AdminError> {
     let (mut own, shared) = (blockers(view), summary(reasons));
     let mut differences = BTreeMap::<String, Vec<Finding>>::new();
-    let is_unverified = !obstacles.is_empty();
+    let mut advice = access_check::advice(&obstacles).to_owned();
+    if obstacles.iter().any(|it| it.acl_issue.is_none()) {
+        advice.push_str(". To promote regardless, pass --accept-differences");
+    }
     for it in obstacles {
         let Some(name) = it.topic.clone() else { continue };
         own.entry(name.clone()).or_default().push(it.message.clone());
         differences.entry(name).or_default().push(it);
     }
     if view.topics.iter().all(is_writable) {
-        return Err(AdminError::Other(format!("Cannot promote mirror {}: {shared}", view.mirror.name)));
+        return Err(AdminError::Other(format!(
+            "Cannot promote mirror {}: {shared}{advice}",
+            view.mirror.name
+        )));
     }
     let topics = view.topics.iter().map(|it| {
         let mut topic = SwitchedTopic::new(it, it);
@@ -263,10 +271,8 @@ fn not_promoted(
                 own.remove(&it.name).unwrap_or_else(|| vec![shared.clone()]),
             );
             topic.differences = differences.remove(&it.name).unwrap_or_default();
-            if let Some(message) =
-                topic.error.as_mut().and_then(|it| it.message.as_mut()).filter(|_| is_unverified)
-            {
-                message.push_str(". To promote regardless, pass --accept-differences");
+            if let Some(message) = topic.error.as_mut().and_then(|it| it.message.as_mut()) {
+                message.push_str(&advice);
             }
         }
         topic

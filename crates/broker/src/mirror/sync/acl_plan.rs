@@ -133,23 +133,21 @@ impl Scope {
 #[derive(Default)]
 pub(super) struct Local {
     pub(super) acls: BTreeSet<SourceAcl>,
-    /// The ACLs that the mirror has added or adopted.
+    /// The ACLs that the mirror has added.
     pub(super) owned: BTreeSet<SourceAcl>,
     /// The switched topics of all mirrors, also of deleted ones.
     pub(super) switched_topics: BTreeSet<String>,
-    /// The topics that are not copies in this mirror.
-    pub(super) other_topics: BTreeSet<String>,
     /// The groups that still follow the source.
     pub(super) held_groups: BTreeSet<String>,
 }
 
 impl Local {
-    /// The principals with a grant on one of `topics`, for `operation` or else for any.
-    fn users(&self, topics: &BTreeSet<String>, operation: Option<Operation>) -> BTreeSet<String> {
+    /// The principals with a grant for `operation` on a switched topic.
+    fn switched_users(&self, operation: Operation) -> BTreeSet<String> {
         let grants = self.acls.iter().filter(|it| is_on(it, ResourceType::Topic) && is_allow(it));
         grants
-            .filter(|it| operation.is_none_or(|op| [op as i8, Operation::All as i8].contains(&it.operation)))
-            .filter(|it| covers_any(it, topics))
+            .filter(|it| [operation as i8, Operation::All as i8].contains(&it.operation))
+            .filter(|it| covers_any(it, &self.switched_topics))
             .map(|it| it.principal.clone())
             .collect_btree()
     }
@@ -163,8 +161,7 @@ impl Local {
     /// The grants that let the clients of switched topics use their transactional ids and groups. They are found by principal,
     /// because a client may start a new group at any time.
     fn kept_grants(&self) -> BTreeSet<&SourceAcl> {
-        let [writers, readers] =
-            [Operation::Write, Operation::Read].map(|it| self.users(&self.switched_topics, Some(it)));
+        let [writers, readers] = [Operation::Write, Operation::Read].map(|it| self.switched_users(it));
         let is_kept = |acl: &&SourceAcl| {
             is_on(acl, ResourceType::TransactionalId) && is_for(acl, &writers)
                 || is_on(acl, ResourceType::Group) && is_for(acl, &readers) && !self.is_held(acl)
@@ -197,18 +194,6 @@ impl Local {
         }
         wanted.extend(self.owned.iter().filter(|it| kept.contains(*it) || limits_kept(it)).cloned());
         Ok(())
-    }
-
-    /// The `wanted` grants that exist here and are not the mirror's, if their removal could affect only the mirror's own clients.
-    /// A wildcard may be what this cluster's administrators depend on.
-    pub(super) fn adoptable(&self, wanted: &BTreeSet<SourceAcl>) -> Vec<SourceAcl> {
-        let outsiders = self.users(&self.other_topics, None);
-        let existing = wanted.intersection(&self.acls).filter(|it| !self.owned.contains(*it));
-        let is_safe = |acl: &&SourceAcl| match is_on(acl, ResourceType::Topic) {
-            true => !covers_any(acl, &self.other_topics),
-            false => !is_for(acl, &outsiders),
-        };
-        existing.filter(|it| is_allow(it) && prefix(it) != Some("")).filter(is_safe).cloned().collect()
     }
 }
 
@@ -388,13 +373,6 @@ mod tests {
         let (topics, groups) = (scope("other", ["", "", "moved"]), scope("held", ["held", "", "g1"]));
         assert_eq!(wanted(&[], &local, &topics, &groups).unwrap(), acls("+Ga:g>"));
         assert_eq!(too_wide(&local, &topics, &groups).unwrap().0, Vec::from_iter(acls("+Gb:g>")));
-    }
-
-    #[test]
-    fn only_grants_that_no_other_client_needs_are_adopted() {
-        let all = acls("+Ta:app> +Ga:g1 -Ta:app1 +Tb:own> +Gb:g2 +Xb:tx +Tc:*");
-        let local = Local { acls: all.clone(), other_topics: ["own1".to_owned()].into(), ..Local::default() };
-        assert_eq!(local.adoptable(&all), Vec::from_iter(acls("+Ta:app> +Ga:g1")));
     }
 
     #[test]

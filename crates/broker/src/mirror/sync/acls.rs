@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::acl_plan::{self, ACLS_MAX, Local, Scope, is_allow};
 use super::source_reads::{Listing, ask};
@@ -28,8 +28,6 @@ const NARROWING_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy)]
 enum Change {
     Add,
-    /// Makes existing ACLs the mirror's own.
-    Adopt,
     Remove,
 }
 
@@ -48,6 +46,7 @@ impl MirrorCoordinator {
         let Some(mirror) = mirror.filter(|it| it.options.copy_acls && it.new_topics.is_some()) else {
             return Ok(true);
         };
+        let began = Instant::now();
         let source = read(client).await?;
         let image = self.context.image();
         let (mut topics, groups, local) = self.scopes(&image, &mirror)?;
@@ -57,6 +56,8 @@ impl MirrorCoordinator {
         topics.mirrored.extend(upcoming.iter().cloned());
         let wanted = acl_plan::wanted(&source, &local, &topics, &groups)?;
         *obsolete = &local.owned - &wanted;
+        let is_settled = obsolete.is_empty() && wanted.is_subset(&local.acls);
+        self.findings.lock().acls_settled_at = is_settled.then_some(began);
         let (new_allows, new_denies): (Vec<_>, Vec<_>) =
             wanted.difference(&local.acls).cloned().partition(is_allow);
         let (old_allows, old_denies): (Vec<_>, Vec<_>) =
@@ -66,7 +67,6 @@ impl MirrorCoordinator {
         denied.and(self.change_acls(&old_allows, Change::Remove).await)?;
         let allowed = self.change_acls(&new_allows, Change::Add).await;
         allowed.and(self.change_acls(&old_denies, Change::Remove).await)?;
-        self.change_acls(&local.adoptable(&wanted), Change::Adopt).await?;
         Ok(!obsolete.difference(&earlier).any(|it| acl_plan::opens_any(it, &upcoming)))
     }
 
@@ -122,9 +122,6 @@ impl MirrorCoordinator {
                 local.switched_topics.insert(name.clone());
                 switching_mirrors.insert(entry.mirror.clone());
             }
-            if !entry.as_ref().is_some_and(|it| self.owns(it) && it.state.is_copy()) {
-                local.other_topics.insert(name.clone());
-            }
             match entry {
                 Some(entry) if self.owns(&entry) => {
                     topics.switched.extend((!entry.state.is_copy()).then(|| name.clone()));
@@ -163,7 +160,6 @@ impl MirrorCoordinator {
         for acls in acls.chunks(ACLS_PER_COMMAND) {
             let (verb, add, remove) = match change {
                 Change::Add => ("added", acls.to_vec(), Vec::new()),
-                Change::Adopt => ("adopted", acls.to_vec(), Vec::new()),
                 Change::Remove => ("removed", Vec::new(), acls.to_vec()),
             };
             let mut result = self.context.alter(&self.mirror, BrokerChange::Acls { add, remove }).await?;

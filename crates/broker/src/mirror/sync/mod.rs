@@ -56,6 +56,8 @@ pub(super) struct MirrorCoordinator {
 #[derive(Default)]
 struct Findings {
     synced_at: Option<Instant>,
+    /// When the last ACL sync began, if it found nothing to change.
+    acls_settled_at: Option<Instant>,
     /// By the duty that is retried.
     errors: BTreeMap<&'static str, String>,
     skipped_topics: Reasons,
@@ -116,6 +118,7 @@ impl MirrorCoordinator {
         findings.above_high_watermark.retain(|name, _| is_copy(name));
         let mut status = SyncStatus {
             topics_age_ms: findings.synced_at.map(|at| at.elapsed().as_millis() as Ms),
+            settled_acls_age_ms: findings.acls_settled_at.map(|at| at.elapsed().as_millis() as Ms),
             errors: findings.errors.iter().map(|(duty, why)| format!("Cannot {duty}: {why}")).collect(),
             skipped_topics: findings.skipped_topics.clone(),
             written_after_promotion: findings.written_after_promotion.clone(),

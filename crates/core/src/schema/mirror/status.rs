@@ -81,6 +81,9 @@ pub struct SyncStatus {
     /// The time since the last complete sync of topics, and of groups.
     pub topics_age_ms: Option<Ms>,
     pub groups_age_ms: Option<Ms>,
+    /// The time since the last ACL sync began, if it found nothing to add or remove.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settled_acls_age_ms: Option<Ms>,
     /// The errors that are being retried. No topic or group is named before the first colon.
     pub errors: Vec<String>,
     /// The reason, by name, for each selected source topic that is not mirrored.

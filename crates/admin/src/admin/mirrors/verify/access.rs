@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::report::{Finding, FindingKind};
+use super::report::{AclIssue, Finding, FindingKind};
 use super::site::{Patience, Site};
 use crate::admin::acls::{self, Acl, supported_operations};
 use crate::admin::{AdminError, Target};
@@ -14,7 +14,6 @@ use crate::types::CollectBTree;
 const EVERYONE: &str = "User:*";
 /// Each further resource that differs is likely to have the same cause.
 const DIFFERENCES_MAX: usize = 10_000;
-const ONLY_HERE: &str = "here, but not at the source";
 
 /// The ACLs of one cluster, by resource type and name. The wildcard is the empty prefix.
 #[derive(Default)]
@@ -63,10 +62,14 @@ impl AclIndex {
         self.prefixed.get(kind).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn rules(&self, kind: &str, name: &str) -> Rules<'_> {
+    fn covering(&self, kind: &str, name: &str) -> Vec<&Acl> {
         let prefixes = (0..=name.len()).filter_map(|end| self.prefixed.get(kind)?.get(name.get(..end)?));
+        prefixes.chain(self.literal.get(kind).and_then(|it| it.get(name))).flatten().collect()
+    }
+
+    fn rules(&self, kind: &str, name: &str) -> Rules<'_> {
         let mut rules = Rules::new();
-        for it in prefixes.chain(self.literal.get(kind).and_then(|it| it.get(name))).flatten() {
+        for it in self.covering(kind, name) {
             rules.entry(&it.principal).or_default().insert((
                 &it.host,
                 it.operation,
@@ -123,11 +126,6 @@ pub(in crate::admin::mirrors) fn possible_topics(
     named.cloned().chain(future).collect_btree()
 }
 
-/// True for a finding about access that only this cluster grants.
-pub(in crate::admin::mirrors) fn is_wider(finding: &Finding) -> bool {
-    finding.kind == FindingKind::Access && finding.message.ends_with(ONLY_HERE)
-}
-
 /// Compares the access at the `source` with the `local` one. With `only_wider`, it leaves out the access that only the source grants.
 pub(in crate::admin::mirrors) fn differences(
     source: &AclIndex,
@@ -154,6 +152,7 @@ pub(in crate::admin::mirrors) fn differences(
         .chain(groups.into_iter().map(|it| ("GROUP", it)))
         .chain(future_groups.iter().map(|it| ("GROUP", it.as_str())))
         .chain(ids.iter().map(|it| ("TRANSACTIONAL_ID", it.as_str())));
+    let cluster = local.rules("CLUSTER", "kafka-cluster");
     let (mut found, mut users) = (Vec::new(), BTreeSet::new());
     for (kind, name) in all {
         let rules = both.map(|it| it.rules(kind, name));
@@ -170,8 +169,11 @@ pub(in crate::admin::mirrors) fn differences(
         // A mirror may have narrowed a pattern to the groups that exist.
         let only_wider = only_wider || (kind == "GROUP" && future_groups.contains(name));
         for principal in principals.into_iter().filter(is_user) {
-            for message in compare(&rules, principal, kind, name, only_wider) {
-                let finding = Finding::new(FindingKind::Access, (kind == "TOPIC").then_some(name), message);
+            let is_administrator =
+                rules_of(&cluster, principal).any(|it| allows(&cluster, principal, it.0, "ALTER"));
+            for (issue, message) in compare(both, &rules, principal, (kind, name), only_wider) {
+                let finding = Finding::new(FindingKind::Access, (kind == "TOPIC").then_some(name), message)
+                    .about_acls(if is_administrator { AclIssue::Administrator } else { issue });
                 found.push(Finding { group: (kind == "GROUP").then(|| name.to_owned()), ..finding });
             }
         }
@@ -180,17 +182,17 @@ pub(in crate::admin::mirrors) fn differences(
 }
 
 fn compare(
+    both: [&AclIndex; 2],
     [source, local]: &[Rules<'_>; 2],
     principal: &str,
-    kind: &'static str,
-    name: &str,
+    (kind, name): (&'static str, &str),
     only_wider: bool,
-) -> Vec<String> {
+) -> Vec<(AclIssue, String)> {
     let hosts: BTreeSet<&str> =
         rules_of(source, principal).chain(rules_of(local, principal)).map(|it| it.0).collect_btree();
     let mut lines = Vec::new();
-    let directions = [(local, source, ONLY_HERE), (source, local, "at the source, but not here")];
-    for (granting, other, place) in directions.into_iter().take(if only_wider { 1 } else { 2 }) {
+    let directions = [(local, source, AclIssue::Wider), (source, local, AclIssue::Narrower)];
+    for (granting, other, issue) in directions.into_iter().take(if only_wider { 1 } else { 2 }) {
         for host in &hosts {
             let operations = supported_operations(kind).iter().copied().filter(|it| *it != "ALL");
             let only: Vec<_> = operations
@@ -198,12 +200,48 @@ fn compare(
                 .collect();
             if !only.is_empty() {
                 let from = if *host == "*" { String::new() } else { format!(" from host {host}") };
+                let place = if issue == AclIssue::Wider {
+                    let is_relevant = |it: &Acl| {
+                        [principal, EVERYONE].contains(&it.principal.as_str())
+                            && [*host, "*"].contains(&it.host.as_str())
+                            && (it.operation == "ALL" || only.contains(&it.operation))
+                    };
+                    let cause = cause(both, kind, name, &is_relevant).unwrap_or_default();
+                    format!("here, but not at the source{cause}")
+                } else {
+                    "at the source, but not here".to_owned()
+                };
                 let kind = kind.to_ascii_lowercase().replace('_', " ");
-                lines.push(format!("{principal} has {} on {kind} {name}{from} {place}", only.join(", ")));
+                lines.push((
+                    issue,
+                    format!("{principal} has {} on {kind} {name}{from} {place}", only.join(", ")),
+                ));
             }
         }
     }
     lines
+}
+
+/// Names an ACL that makes the local access wider: a denial at the source, or else a local grant.
+fn cause(
+    [source, local]: [&AclIndex; 2],
+    kind: &str,
+    name: &str,
+    is_relevant: &dyn Fn(&Acl) -> bool,
+) -> Option<String> {
+    [(source, "DENY", "ACL at the source"), (local, "ALLOW", "local ACL")].into_iter().find_map(
+        |(index, permission, label)| {
+            let acl = index
+                .covering(kind, name)
+                .into_iter()
+                .find(|it| it.permission == permission && is_relevant(it))?;
+            let Acl { principal, operation, pattern, .. } = acl;
+            Some(format!(
+                " ({label}: {principal} {permission} {operation} {} {})",
+                pattern.pattern_type, pattern.name
+            ))
+        },
+    )
 }
 
 #[cfg(test)]
@@ -250,7 +288,9 @@ mod tests {
         assert_eq!(messages("+a:* +b:p> +c:other", "+a:pay +b:pay", false), [""; 0]);
         assert_eq!(
             messages("+*:pay -b:p>", "+*:pay", true),
-            ["User:b has READ on topic pay here, but not at the source"]
+            [
+                "User:b has READ on topic pay here, but not at the source (ACL at the source: User:b DENY READ PREFIXED p)"
+            ]
         );
         assert_eq!(messages("+a:pay", "", true), [""; 0]);
         assert_eq!(

@@ -25,7 +25,7 @@ use self::access::{AclIndex, Resources};
 use self::bounds::Subject;
 use self::groups::GroupCheck;
 use self::records::{Compared, LogPair};
-use self::report::{Finding, FindingKind, Progress, Verification};
+use self::report::{AclIssue, Finding, FindingKind, Progress, Verification};
 use self::settings::{Settings, SettingsByTopic};
 use self::site::{Patience, Site};
 use self::topics::TopicPair;
@@ -259,8 +259,17 @@ impl Verifier<'_> {
         loop {
             let findings = match join(AclIndex::read(&self.source), AclIndex::read(&self.copy)).await {
                 (Ok(theirs), Ok(ours)) => access::differences(&theirs, &ours, resources, false),
-                (Err(error), _) => return vec![Finding::failed(None, "the source's ACLs", &error)],
-                (_, Err(error)) => return vec![Finding::failed_here(None, "this cluster's ACLs", &error)],
+                (Err(error), _) => {
+                    return vec![
+                        Finding::failed(None, "the source's ACLs", &error).about_acls(AclIssue::Unchecked),
+                    ];
+                }
+                (_, Err(error)) => {
+                    return vec![
+                        Finding::failed_here(None, "this cluster's ACLs", &error)
+                            .about_acls(AclIssue::Unchecked),
+                    ];
+                }
             };
             if findings.is_empty() || !patience.pause().await {
                 return findings;

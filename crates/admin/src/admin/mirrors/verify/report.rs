@@ -54,6 +54,19 @@ impl FindingKind {
     }
 }
 
+/// What a finding about ACLs means for a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::admin::mirrors) enum AclIssue {
+    /// Only this cluster grants the access.
+    Wider,
+    /// Only the source grants the access.
+    Narrower,
+    /// The principal has Alter on this cluster, so it can grant itself any access.
+    Administrator,
+    /// The ACLs cannot be compared or synced.
+    Unchecked,
+}
+
 /// A difference, or a part that could not be checked.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
@@ -65,12 +78,27 @@ pub struct Finding {
     pub group: Option<String>,
     /// A sentence that names the other fields.
     pub message: String,
+    #[serde(skip)]
+    pub(in crate::admin::mirrors) acl_issue: Option<AclIssue>,
 }
 
 impl Finding {
     pub(in crate::admin::mirrors) fn new(kind: FindingKind, topic: Option<&str>, message: String) -> Finding {
         let topic = topic.map(str::to_owned);
-        Finding { kind, topic, partition: None, first_offset: None, last_offset: None, group: None, message }
+        Finding {
+            kind,
+            topic,
+            partition: None,
+            first_offset: None,
+            last_offset: None,
+            group: None,
+            message,
+            acl_issue: None,
+        }
+    }
+
+    pub(in crate::admin::mirrors) fn about_acls(self, issue: AclIssue) -> Finding {
+        Finding { acl_issue: Some(issue), ..self }
     }
 
     pub(super) fn in_partition(kind: FindingKind, partition: &TopicPartition, text: &str) -> Finding {

@@ -1,7 +1,6 @@
-//! Copies the source's ACLs. A mirror removes only the ACLs that it has added or adopted. It adopts an existing grant by adding it.
+//! Copies the source's ACLs. A mirror removes only the ACLs that it has added.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::batch::{Batch, ItemResult, REASON_BYTES_MAX};
 use super::reason;
@@ -55,12 +54,8 @@ pub(super) fn sync(
 }
 
 fn create(facts: &Facts<'_>, mirror: &Mirror, acl: &Acl, rng: &mut Rng) -> ItemResult {
-    let mut same_name = facts.image.acls().of_resource(acl.resource_type, Arc::clone(&acl.resource_name));
     if facts.image.acls().contains(acl) {
-        let grant = same_name.find(|it| *it.0 == *acl && acl.permission_type == Permission::Allow as i8);
-        return Ok(
-            grant.map_or_else(Vec::new, |it| MirrorKey::Acl(&mirror.name, it.1).store(facts.image, "true"))
-        );
+        return Ok(Vec::new());
     }
     acls::validate(acl, facts.image.features().metadata_version()).map_err(reason)?;
     let id = rng.kafka_uuid();

@@ -256,7 +256,7 @@ fn a_deleted_copy_is_copied_anew_and_is_not_writable_when_restored() {
 }
 
 #[test]
-fn a_mirror_removes_only_the_acls_that_it_has_added_or_adopted() {
+fn a_mirror_removes_only_its_own_acls() {
     let mut cluster = mirroring();
     let acl = |name: &str| SourceAcl {
         resource_type: 2,
@@ -268,13 +268,13 @@ fn a_mirror_removes_only_the_acls_that_it_has_added_or_adopted() {
         permission_type: 3,
     };
     let sync = |add, remove| MirrorChange::Broker(BrokerChange::Acls { add, remove });
-    cluster.settle(sync(vec![acl("earlier"), acl("adopted")], vec![]));
+    cluster.settle(sync(vec![acl("earlier")], vec![]));
     cluster.delete_copy();
     cluster.send(MirrorChange::Delete).unwrap();
     cluster.settle(creation());
-    assert_eq!(cluster.settle(sync(vec![acl("adopted"), acl("own"), acl("")], vec![])).rejected.len(), 1);
-    assert_eq!(cluster.image.mirrored_acls("m").len(), 2);
-    cluster.settle(sync(vec![], vec![acl("earlier"), acl("adopted"), acl("own")]));
+    assert_eq!(cluster.settle(sync(vec![acl("earlier"), acl("own"), acl("")], vec![])).rejected.len(), 1);
+    assert_eq!(cluster.image.mirrored_acls("m"), [acl("own")]);
+    cluster.settle(sync(vec![], vec![acl("earlier"), acl("own")]));
     assert!(cluster.image.acls().iter().map(|(_, acl)| &*acl.resource_name).eq(["earlier"]));
 }
 
