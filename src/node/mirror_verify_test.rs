@@ -7,6 +7,7 @@ use crate::admin::health::Diagnosis;
 use crate::admin::mirrors::{FindingKind, Progress, Verification, VerifyRequest};
 use crate::schema::api::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use crate::schema::api::{AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest};
+use crate::schema::mirror::{BrokerChange, TopicChange};
 use crate::types::{Offset, WriteBug};
 
 const CLEANED: [(&str, &str); 4] = [
@@ -73,6 +74,13 @@ impl Cluster {
         let finish = self.begin_transaction(topic).await.with_committed(commits);
         self.admin.call(Target::Any, 3..=3, &finish).await.unwrap();
         until("the marker is written", &|| self.log(topic).high_watermark() == end + 2).await;
+    }
+
+    async fn delete_all(&self, topic: &str) {
+        let end = self.log(topic).log_offsets().1;
+        until("the records are committed", &|| self.log(topic).high_watermark() == end).await;
+        let deleted = topics::delete_records(&self.admin, &[((topic.to_owned(), 0), end)].into()).await;
+        assert!(deleted.unwrap().values().all(Result::is_ok));
     }
 
     async fn commit_offset(&self, topic: &str, offset: Offset) {
@@ -494,6 +502,104 @@ fn a_failback_copies_a_partition_again_if_a_tombstone_or_a_marker_is_expiring() 
             assert_eq!(truncation.offsets[0], 0, "{key}");
         });
     }
+}
+
+#[test]
+fn a_failback_continues_after_the_records_that_the_other_cluster_has_deleted() {
+    for (has_transaction, keep_deleted) in [(false, false), (false, true), (true, false), (true, true)] {
+        with_clusters(1, async |net, source, target| {
+            source.put("a", "old", Some(b"old"));
+            if has_transaction {
+                source.begin_transaction("a").await;
+            }
+            target.mirror(source, MirrorOptions { keep_deleted, ..MirrorOptions::default() }).await;
+            target.catches_up(source, "a").await;
+            fail_over(target).await;
+            target.put("a", "deleted", Some(b"deleted"));
+            target.delete_all("a").await;
+            target.put("a", "new", Some(b"new"));
+            if has_transaction && keep_deleted {
+                assert!(fail_back(net, source, target, None).await[0].result.is_err());
+                assert!(source.entry("a").is_none());
+            }
+            let accepts_differences = has_transaction && keep_deleted;
+            let request = mirrors::SwitchRequest { accepts_differences, ..request("back", None) };
+            let (cli, other) = (env(net, "cli"), access("target-1:9092"));
+            let failback = mirrors::failback(&cli, &source.admin, &target.admin, &other, &request);
+            let mut done = Box::pin(failback).await.unwrap();
+            assert!(done.warnings.iter().any(|it| it.contains("already deleted")), "{:?}", done.warnings);
+            let saved = done.topics.remove(0).result.unwrap().unwrap().saved;
+            source.catches_up(target, "a").await;
+            match (keep_deleted, has_transaction) {
+                (true, false) => assert_eq!(source.keys("a").await, ["old", "new"]),
+                (true, true) => assert_eq!(source.keys(&saved[2].topic).await, ["old"]),
+                (false, _) => assert_eq!(source.keys("a").await.last().unwrap(), "new"),
+            }
+            assert!(source.log("a").mirror_open_transactions().is_empty());
+            assert_eq!(source.entry("a").unwrap().state, TopicState::Mirroring);
+        });
+    }
+}
+
+#[test]
+fn a_failback_reads_the_old_records_of_a_diverged_tiered_partition_back() {
+    runtime(1).block_on(async {
+        let net = SimNet::new(Rng::new(1), 2);
+        let source = Cluster::start(&net, "source", 1, "remote.log.storage.system.enable=true").await;
+        let target = Cluster::start(&net, "target", 1, "").await;
+        source.create("a", &[("remote.storage.enable", "true")]).await;
+        source.put("a", "old", Some(b"old"));
+        sleep(Duration::from_secs(1)).await;
+        let start_at = Some(source.admin.now());
+        target.mirror(&source, MirrorOptions { start_at, ..MirrorOptions::default() }).await;
+        source.put("a", "shared", Some(b"shared"));
+        target.catches_up(&source, "a").await;
+        fail_over(&target).await;
+        source.put("a", "diverged", Some(b"diverged"));
+        let stopped = fail_back(&net, &source, &target, None).await.remove(0);
+        assert_eq!(ranges(&stopped.differences), [(FindingKind::RecordsMissing, Some(0), Some(0))]);
+    });
+}
+
+#[test]
+fn an_accepted_gap_does_not_cover_a_later_one() {
+    with_clusters(1, async |net, source, target| {
+        target.mirror(source, MirrorOptions::default()).await;
+        target.act(TopicAction::Pause).await;
+        target.act(TopicAction::Resume { accept_gap: true }).await;
+        source.put("a", "copied", Some(b"copied"));
+        target.catches_up(source, "a").await;
+        target.hosts[0].cut(&source.hosts[0]);
+        source.hosts[0].reset_between(&target.hosts[0]);
+        let epoch = target.log("a").leader_epoch();
+        let raise = (target.entry("a").unwrap().version(), TopicChange::RaiseEpochs(5_000));
+        let raise = MirrorChange::Broker(BrokerChange::Topics(vec![raise]));
+        mirrors::change(&target.admin, "dr", raise, false).await.unwrap();
+        until("a new leader epoch begins", &|| target.log("a").leader_epoch() > epoch).await;
+        source.put("a", "missed", Some(b"missed"));
+        source.delete_all("a").await;
+        net.mend_all();
+        until("the topic fails", &|| target.cause("a") == Some(FailureCause::RecordsMissed)).await;
+    });
+}
+
+#[test]
+fn a_slow_first_copy_of_a_compacted_topic_finishes_and_a_failover_warns_of_it() {
+    with_clusters(1, async |_, source, target| {
+        source.create("state", &CLEANED).await;
+        for index in 0..10 {
+            source.put_bulk("state", &format!("key {index}"));
+            source.put("state", "replaced", Some(b"value"));
+        }
+        source.clean_down_to("state", "replaced", 1, "filler").await;
+        target.mirror(source, MirrorOptions { throttle: Some(100_000), ..MirrorOptions::default() }).await;
+        let began = Instant::now();
+        target.catches_up(source, "state").await;
+        assert!(began.elapsed() > Duration::from_secs(5));
+        let warnings =
+            Box::pin(mirrors::failover(&target.admin, &request("dr", None))).await.unwrap().warnings;
+        assert!(warnings.iter().any(|it| it.ends_with("This may apply to: state")), "{warnings:?}");
+    });
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::access_check::{self, Selection, wider_access};
 use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
+use super::failback_gaps::Gaps;
 use super::manage::{check_settings, expect_cluster, filter_of};
 use super::promotion_check::Verdict;
 use super::readiness::state_of;
@@ -146,11 +147,12 @@ pub async fn failback(
     if !request.dry_run && results.values().any(Result::is_ok) {
         share_warnings = Box::pin(run.reverse(pairs, &mut results)).await?;
     }
+    let gap_warnings = run.gaps(&results).warnings();
     let topics =
         results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
     Ok(Switched {
         topics: topics.collect(),
-        warnings: [run.verdict(&access).warnings, share_warnings].concat(),
+        warnings: [run.verdict(&access).warnings, share_warnings, gap_warnings].concat(),
     })
 }
 
@@ -268,6 +270,12 @@ fn pending_state(view: &MirrorView, name: &str) -> String {
     view.topic(name).map_or_else(|| format!("{name} is not in the mirror"), state_of)
 }
 
+fn is_truncating(view: &MirrorView, name: &str) -> bool {
+    view.topic(name).is_none_or(|it| {
+        !it.is_settled || matches!(it.topic.state, TopicState::Fenced | TopicState::Truncating)
+    })
+}
+
 struct Failback<'a> {
     env: &'a Env,
     client: &'a AdminClient,
@@ -356,6 +364,17 @@ impl Failback<'_> {
         })
     }
 
+    /// The gaps of the topics that this run turns into copies.
+    fn gaps(&self, results: &Results) -> Gaps {
+        let mut gaps = Gaps::default();
+        for (name, (_, checked)) in self.checked.lock().iter() {
+            if matches!(results.get(name), Some(Ok(Some(_)))) {
+                gaps.add(name, &checked.gaps);
+            }
+        }
+        gaps
+    }
+
     fn waiter(&self) -> Waiter<'_> {
         Waiter::new(self.client, self.request, self.request.timeout)
     }
@@ -412,7 +431,7 @@ impl Failback<'_> {
             common_prefix(client, self.other, name, &ends, &pair.copy.offsets, pair.switch.first_local_epoch)
                 .await?;
         let mut offsets = Box::pin(confirm_prefix(client, self.other, name, &offsets)).await?;
-        let CheckedPrefix { findings, outdated, unmatched } =
+        let CheckedPrefix { findings, outdated, unmatched, .. } =
             Box::pin(self.check_prefix(pair, &offsets, &ends)).await?;
         let diverged =
             Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends, &unmatched)).await?;
@@ -508,7 +527,17 @@ impl Failback<'_> {
         }
         let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
         results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
-        self.await_copying(results).await?;
+        let gaps = self.gaps(results);
+        if !gaps.is_empty() {
+            let truncating = |view: &MirrorView| {
+                let names =
+                    results.iter().filter(|(name, result)| result.is_ok() && is_truncating(view, name));
+                names.map(|(name, _)| pending_state(view, name)).collect()
+            };
+            let view = self.waiter().until(&truncating).await?;
+            Box::pin(gaps.accept(self.client, self.request, &view)).await?;
+        }
+        self.await_copying(results, &gaps).await?;
         Ok(shares.warnings)
     }
 
@@ -526,12 +555,9 @@ impl Failback<'_> {
         }
     }
 
-    async fn await_copying(&self, results: &mut Results) -> Result<(), AdminError> {
-        let is_pending = |view: &MirrorView, name: &str| {
-            view.topic(name).is_none_or(|it| {
-                !it.is_settled || matches!(it.topic.state, TopicState::Fenced | TopicState::Truncating)
-            })
-        };
+    async fn await_copying(&self, results: &mut Results, gaps: &Gaps) -> Result<(), AdminError> {
+        let is_pending =
+            |view: &MirrorView, name: &str| is_truncating(view, name) || gaps.is_pending(view, name);
         let pending = |view: &MirrorView| {
             let waiting = results.iter().filter(|(name, result)| result.is_ok() && is_pending(view, name));
             waiting.map(|(name, _)| pending_state(view, name)).collect()

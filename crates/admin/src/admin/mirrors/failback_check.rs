@@ -38,6 +38,8 @@ pub(super) struct CheckedPrefix {
     pub(super) outdated: BTreeSet<usize>,
     /// By partition, the shared offsets that the failback removes although the other cluster lacks them.
     pub(super) unmatched: BTreeMap<usize, Vec<Range<Offset>>>,
+    /// By partition, the offsets after the shared ones that the other cluster has already deleted.
+    pub(super) gaps: BTreeMap<usize, Range<Offset>>,
 }
 
 /// What a failback may remove from a partition.
@@ -79,12 +81,18 @@ impl FailbackCheck {
             Box::pin(self.log_pairs(prefix, ours, is_compacted, may_be_compacted)).await?;
         // Otherwise the records below the other cluster's log start are those that its retention has deleted.
         let has_own_old_records = prefix.may_lack_old_records || !theirs.has_policy("delete");
-        for (pair, removal) in pairs.iter_mut().zip(&removals) {
+        let mut checked = CheckedPrefix::default();
+        for (index, (pair, removal)) in pairs.iter_mut().zip(&removals).enumerate() {
+            let gap = prefix.shared[index]..pair.copy.start;
+            let may_miss_tombstones = may_miss_tombstones || (is_compacted && !gap.is_empty());
             if !(has_own_old_records && (*removal == Removal::Everything || may_miss_tombstones)) {
                 pair.offsets.start = pair.offsets.start.max(pair.copy.start);
             }
+            checked.outdated.extend(may_miss_marker(pair).then_some(index));
+            if gap.start > 0 && !gap.is_empty() {
+                checked.gaps.insert(index, gap);
+            }
         }
-        let mut checked = CheckedPrefix::default();
         pairs.retain(|it| !it.offsets.is_empty());
         let removal = |pair: &LogPair| removals[pair.partition.partition as usize];
         if !is_compacted {
@@ -99,7 +107,7 @@ impl FailbackCheck {
             checked.findings.extend(record_findings(pair, compared, ["here", "in the other cluster"]));
             let (index, mut unmatched) = (pair.partition.partition as usize, unmatched(compared));
             let is_outdated = match is_compacted {
-                true => !unmatched.is_empty() || has_expiring_records(pair, compared),
+                true => !unmatched.is_empty() || has_expiring_records(compared),
                 false => {
                     removal(pair) != Removal::Diverged
                         && compared.differences.contains_key(&FindingKind::RecordsExtra)
@@ -137,18 +145,12 @@ impl FailbackCheck {
         let starts = offsets(&self.local, &partitions, OffsetQuery::LogStart).await?;
         let their_starts = offsets(&self.other, &partitions, OffsetQuery::LogStart).await?;
         let their_ends = offsets(&self.other, &partitions, OffsetQuery::HighWatermark).await?;
-        let local_starts = match ours.is_tiered() {
-            true => offsets(&self.local, &partitions, OffsetQuery::LocalLogStart).await?,
-            false => vec![0; partitions.len()],
-        };
+        // Local retention can move the shared end of a tiered log to remote storage at any time before the truncation.
+        let may_be_emptied = may_be_compacted || ours.is_tiered();
         let (mut pairs, mut kept) = (Vec::new(), Vec::new());
         for (at, partition) in partitions.into_iter().enumerate() {
             let (shared, end) = (prefix.shared[at], prefix.ends[at]);
-            kept.push(if shared < end && !may_be_compacted {
-                starts[at].max(local_starts[at])..shared
-            } else {
-                0..0
-            });
+            kept.push(if shared < end && !may_be_emptied { starts[at]..shared } else { 0..0 });
             let aborted = prefix.switch.aborted.iter().filter(|it| it.partition == partition.partition);
             pairs.push(LogPair {
                 aborted_by_failover: Some(
@@ -165,14 +167,16 @@ impl FailbackCheck {
         let contiguous =
             Box::pin(gaps::are_contiguous(&self.local, &self.scanning_brokers[0], &pairs, kept)).await;
         let removals = contiguous.into_iter().enumerate().map(|(at, is_contiguous)| match is_contiguous {
+            _ if may_miss_marker(&pairs[at]) => Removal::Everything,
             _ if prefix.shared[at] >= prefix.ends[at] => Removal::Diverged,
-            _ if may_be_compacted || prefix.shared[at] < local_starts[at] => Removal::Everything,
+            _ if may_be_emptied => Removal::Everything,
             // An older release also empties a log that was compacted earlier, and does not report that.
             None => Removal::Everything,
             Some(false) => Removal::EverythingIfIncomplete,
             Some(true) => Removal::Diverged,
         });
-        Ok((pairs, removals.collect()))
+        let removals = removals.collect();
+        Ok((pairs, removals))
     }
 }
 
@@ -192,11 +196,13 @@ async fn offsets(
 
 /// True if the other cluster has begun to expire a tombstone or an abort marker that the kept records need. The copier cannot protect
 /// those, because it counts `delete.retention.ms` from the failback on.
-fn has_expiring_records(pair: &LogPair, compared: &Compared) -> bool {
-    let mut aborted = pair.aborted_by_failover.iter().flat_map(BTreeMap::values);
-    compared.has_cleaned_deletion
-        || compared.has_cleaned_open_transaction
-        || aborted.any(|first| *first < pair.copy.start)
+fn has_expiring_records(compared: &Compared) -> bool {
+    compared.has_cleaned_deletion || compared.has_cleaned_open_transaction
+}
+
+/// True if the other cluster has begun to delete a transaction that its failover aborted. Without the marker it would stay open here.
+fn may_miss_marker(pair: &LogPair) -> bool {
+    pair.aborted_by_failover.iter().flat_map(BTreeMap::values).any(|first| *first < pair.copy.start)
 }
 
 /// The local offsets that were not read back from the other cluster.

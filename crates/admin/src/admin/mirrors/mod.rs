@@ -5,6 +5,7 @@ mod common_prefix;
 mod diverged;
 mod failback;
 mod failback_check;
+mod failback_gaps;
 mod log_reader;
 mod manage;
 #[cfg(test)]
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 pub use failback::{FailbackTopic, cancel_failback, failback, failback_candidates};
 pub use manage::{alter, change_state, create};
+#[doc(hidden)]
+pub use omissions::FIRST_COPY_MS;
 pub use overview::{Lag, MirrorView, Overview, TopicView, merge};
 pub use requests::{change, describe, describe_one};
 pub use switch::{SwitchedTopic, failover, promote};

@@ -1,9 +1,23 @@
 //! What a mirror's status shows to be missing or stale. `list`, the health checks and the switch commands share these rules.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
+
 use super::MirrorView;
+use super::waiting::summary;
+use crate::admin::AdminClient;
+use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::text::duration;
 use crate::schema::mirror::{GroupLocation, SyncStatus, TopicState};
 use crate::telemetry::text::counted;
+use crate::types::Ms;
+
+/// For this long, a first copy passes compaction gaps among older records whatever `delete.retention.ms` is. Such gaps are usually
+/// older than the copy too. This is Kafka's default retention.
+#[doc(hidden)]
+pub const FIRST_COPY_MS: Ms = 24 * 60 * 60 * 1_000;
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl MirrorView {
     /// A line for each thing that the mirror selects and does not copy.
@@ -74,6 +88,32 @@ impl MirrorView {
         }
         lines
     }
+}
+
+/// A warning for the copies that may have missed a tombstone during [`FIRST_COPY_MS`]. Only this cluster is contacted.
+pub(super) async fn unverified_deletions(client: &AdminClient, view: &MirrorView) -> Option<String> {
+    let copies = view.topics.iter().filter(|it| it.topic.state != TopicState::Stopped);
+    let mut names: Vec<_> = copies.map(|it| it.name.clone()).collect();
+    let described = timeout(SETTINGS_TIMEOUT, configs::describe(client, ConfigKind::Topic, &names)).await;
+    let mut settings = described.ok().and_then(Result::ok).into_iter().flatten();
+    // A topic whose settings cannot be read is listed too.
+    names.retain(|_| settings.next().and_then(Result::ok).is_none_or(|it| has_brief_tombstones(&it)));
+    (!names.is_empty()).then(|| {
+        format!(
+            "Deleted keys may remain in a compacted topic whose first copy took longer than its delete.retention.ms. Unless that has \
+             been checked, run `ottla mirror verify {}` when the source is reachable. This may apply to: {}",
+            view.mirror.name,
+            summary(&names)
+        )
+    })
+}
+
+fn has_brief_tombstones(settings: &[ConfigEntry]) -> bool {
+    let value = |key: &str| settings.iter().find(|it| it.key == key).and_then(|it| it.value.as_deref());
+    value("cleanup.policy").is_some_and(|it| it.contains("compact"))
+        && value("delete.retention.ms")
+            .and_then(|it| it.parse::<Ms>().ok())
+            .is_none_or(|ms| ms < FIRST_COPY_MS)
 }
 
 pub(super) fn above_high_watermark(sync: &SyncStatus, topic: &str) -> Option<String> {

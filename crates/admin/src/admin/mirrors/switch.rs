@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access_check;
 use super::manage::{check_settings, reject_conflicts, undiscovered};
+use super::omissions::unverified_deletions;
 use super::promotion_check::{self, Verdict};
 use super::readiness::{blockers, is_writable, state_of};
 use super::waiting::{Waiter, summary};
@@ -122,11 +123,16 @@ pub async fn promote(
         }
         if reasons.is_empty() {
             verdict = Box::pin(promotion_check::run(client, request, &view, waiter.remaining())).await;
-            // The operator needs the findings of the last complete verification, and a longer timeout would not remove them.
+            // The operator needs the findings of the last complete verification, although they may have been resolved since.
             if verdict.is_overdue && !last_obstacles.is_empty() {
                 verdict.obstacles.clone_from(&last_obstacles);
+                for it in &mut verdict.obstacles {
+                    it.message
+                        .push_str(" (as of the last complete check; --timeout expired during the next one)");
+                }
+            } else if !verdict.is_overdue {
+                last_obstacles.clone_from(&verdict.obstacles);
             }
-            last_obstacles.clone_from(&verdict.obstacles);
             // A client may have returned to the source during a long verification.
             view = waiter.view().await?;
             reasons = verdict
@@ -296,6 +302,8 @@ pub async fn failover(
     let is_pending =
         |it: &&TopicView| !request.dry_run && !is_writable(it) && !rejected.contains_key(&it.name);
     let after = waiter.until(&|view| view.topics.iter().filter(is_pending).map(state_of).collect()).await?;
+    let mut warnings = before.left_behind();
+    warnings.extend(Box::pin(unverified_deletions(client, &before)).await);
     let topics = after.topics.iter().map(|it| {
         let mut topic = SwitchedTopic::new(it, before.topic(&it.name).unwrap_or(it));
         if let Some(why) = rejected.get(&it.name) {
@@ -308,5 +316,5 @@ pub async fn failover(
         }
         topic
     });
-    Ok(Switched { topics: topics.collect(), warnings: before.left_behind() })
+    Ok(Switched { topics: topics.collect(), warnings })
 }

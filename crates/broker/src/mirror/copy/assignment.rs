@@ -193,7 +193,8 @@ impl Assignment {
         let may_hide_marker = is_accepted && self.led.partition.mirror_position()?.has_open_transaction;
         self.cursor.on_source_start(offset, is_accepted && !may_hide_marker).map_err(|mut failure| {
             if may_hide_marker && failure.cause == FailureCause::RecordsMissed {
-                failure.message += ", perhaps with the marker of an open transaction. Delete the local topic to copy it again";
+                failure.message += ", perhaps with the marker of an open transaction. This cluster may have the only copy of the \
+                    older records: fail the topic over to keep them, or delete it to copy it again";
             }
             Interruption::Suspect(failure)
         })
@@ -220,7 +221,7 @@ impl Assignment {
         state.progress.on_high_watermark(fetched.high_watermark, is_forwarding, now);
         state.is_verified = stored.is_some();
         let Some((skip_to, records)) = stored else { return Ok(()) };
-        state.first_source_end.get_or_insert(fetched.high_watermark);
+        state.accepted_end.get_or_insert(fetched.high_watermark);
         if was_empty {
             state.empty_at = now;
         }
@@ -228,6 +229,7 @@ impl Assignment {
             now,
             delete_retention_ms: settings.log.compaction.delete_retention_ms,
             began_at: state.empty_at.max(state.topic.created_at),
+            began_empty: state.began_empty(),
             written_after: state.progress.written_after(now),
             log_end,
             accepted_below: state.accepted_below(),

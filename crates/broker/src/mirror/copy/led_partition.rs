@@ -39,8 +39,10 @@ pub(super) struct LedState {
     pub(super) progress: Progress,
     /// When this leader last saw the copy empty, or 0.
     pub(super) empty_at: Ms,
-    /// The source's end at the first contact in this generation. An accepted gap begins below it.
-    pub(super) first_source_end: Option<Offset>,
+    /// An accepted gap begins below this offset, which is `None` until the first contact after the acceptance.
+    ///
+    /// It is not stored. So only the broker that leads when the operator accepts a gap passes it: a later leader cannot tell it from a new one.
+    pub(super) accepted_end: Option<Offset>,
     /// In `Draining`: the source's end after the last forwarded produce.
     pub(super) drain_end: Option<Offset>,
     /// In `Sealing`, `Fenced` and `Truncating`.
@@ -71,7 +73,12 @@ impl LedState {
 
     /// The offset below which the operator has accepted a gap.
     pub(super) fn accepted_below(&self) -> Offset {
-        if self.topic.accepts_gap { self.first_source_end.unwrap_or(Offset::MAX) } else { 0 }
+        self.accepted_end.unwrap_or(Offset::MAX)
+    }
+
+    /// True if the copy is known to have begun with an empty log. A failback changes the state after the topic has joined the mirror.
+    pub(super) fn began_empty(&self) -> bool {
+        self.empty_at > 0 || self.topic.changed_at == self.topic.created_at
     }
 
     /// Shows `error` in the status, and delays the next attempt.
@@ -97,7 +104,7 @@ impl LedPartition {
             is_verified: false,
             progress: Progress::default(),
             empty_at: 0,
-            first_source_end: None,
+            accepted_end: Some(0),
             drain_end: None,
             done: None,
             retry_at: 0,
@@ -120,12 +127,15 @@ impl LedPartition {
             state.revoke();
         }
         if is_new_epoch || state.topic.generation != topic.generation {
-            (state.drain_end, state.done, state.first_source_end) = (None, None, None);
+            (state.drain_end, state.done) = (None, None);
             state.clear_error();
+        }
+        if state.topic.generation != topic.generation {
+            state.accepted_end = if topic.accepts_gap { None } else { Some(0) };
         }
         if matches!(topic.state, TopicState::Fenced | TopicState::Truncating) {
             // A failback has another source.
-            (state.progress, state.route) = (Progress::default(), None);
+            (state.progress, state.route, state.empty_at) = (Progress::default(), None, 0);
         }
         (state.topic, state.leader_epoch) = (Arc::clone(topic), Some(leader_epoch));
     }

@@ -5,6 +5,7 @@
 //! written.
 
 use super::cursor::has_all_records;
+use crate::admin::mirrors::FIRST_COPY_MS;
 use crate::schema::mirror::{Failure, FailureCause};
 use crate::types::{FastSet, Ms, Offset, ProducerId};
 use crate::wire::batch::batches;
@@ -17,6 +18,8 @@ pub(super) struct GapCheck {
     pub(super) delete_retention_ms: Ms,
     /// No record was copied before this time.
     pub(super) began_at: Ms,
+    /// The log was empty at `began_at`. A log that a failback has kept was not.
+    pub(super) began_empty: bool,
     /// The records from `log_end` on were written after this time.
     pub(super) written_after: Option<Ms>,
     pub(super) log_end: Offset,
@@ -46,7 +49,7 @@ impl GapCheck {
             let ends_open = batch.is_control() && open.contains(&batch.producer_id());
             if skips_offsets || !has_all_records(batch) {
                 let may_hide_marker = ends_open || (skips_offsets && !open.is_empty());
-                self.check_gap(may_hide_marker)?;
+                self.check_gap(batch.max_timestamp() < self.began_at, may_hide_marker)?;
             }
             if ends_open {
                 open.remove(&batch.producer_id());
@@ -56,20 +59,21 @@ impl GapCheck {
                 self.written_after.max(Some(batch.max_timestamp()).filter(|&at| at <= self.now));
         }
         if end > self.log_end {
-            self.check_gap(!open.is_empty())?;
+            self.check_gap(self.written_after < Some(self.began_at), !open.is_empty())?;
         }
         Ok(())
     }
 
-    fn check_gap(&self, may_hide_marker: bool) -> Result<(), Failure> {
+    fn check_gap(&self, predates_copy: bool, may_hide_marker: bool) -> Result<(), Failure> {
         // Without its abort marker, a transaction would be committed by the producer's next one. That is never tolerated.
-        let is_tolerated = self.log_end < self.accepted_below || self.age() <= RETENTION_MIN_MS;
+        let grace_ms = if predates_copy && self.began_empty { FIRST_COPY_MS } else { RETENTION_MIN_MS };
+        let is_tolerated = self.log_end < self.accepted_below || self.age() <= grace_ms;
         if !self.is_overdue() || (is_tolerated && !may_hide_marker) {
             return Ok(());
         }
         let message = format!(
             "the source compacted its log from offset {} on while the copy was {} ms behind, which exceeds delete.retention.ms ({}), \
-             so {} may be missing. Delete the local topic to copy it again",
+             so {} may be missing. To copy it again, raise delete.retention.ms at the source and delete the local topic",
             self.log_end,
             self.age(),
             self.delete_retention_ms,
@@ -91,6 +95,7 @@ mod tests {
             now: 100_000,
             delete_retention_ms: 5_000,
             began_at: 10_000,
+            began_empty: true,
             written_after: Some(20_000),
             log_end: 5,
             accepted_below: 0,
@@ -120,10 +125,12 @@ mod tests {
     }
 
     #[test]
-    fn a_first_copy_has_the_retention_from_its_beginning() {
+    fn a_first_copy_of_old_records_has_a_day() {
         let first = || GapCheck { written_after: Some(1), ..late() };
-        assert!(passes(GapCheck { now: 15_000, ..first() }, &batch(9, 2), &[]));
-        assert!(!passes(GapCheck { now: 15_001, ..first() }, &batch(9, 2), &[]));
+        assert!(passes(first(), &batch(9, 2), &[]));
+        assert!(!passes(GapCheck { now: 2 * FIRST_COPY_MS, ..first() }, &batch(9, 2), &[]));
+        assert!(!passes(first(), &batch(9, 50_000), &[]), "written while this broker was down");
+        assert!(!passes(GapCheck { began_empty: false, ..first() }, &batch(9, 2), &[]), "kept by a failback");
     }
 
     #[test]
