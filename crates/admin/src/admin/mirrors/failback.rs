@@ -5,18 +5,20 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::access_check::{Selection, await_adoption, wider_access};
+use super::access_check::{self, Selection, wider_access};
 use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
+use super::failback_gaps::Gaps;
 use super::manage::{check_settings, expect_cluster, filter_of};
 use super::promotion_check::Verdict;
 use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
 use super::share_rewind;
+use super::verify::report::AclIssue;
 use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
@@ -145,11 +147,12 @@ pub async fn failback(
     if !request.dry_run && results.values().any(Result::is_ok) {
         share_warnings = Box::pin(run.reverse(pairs, &mut results)).await?;
     }
+    let gap_warnings = run.gaps(&results).warnings();
     let topics =
         results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
     Ok(Switched {
         topics: topics.collect(),
-        warnings: [run.verdict(&access).warnings, share_warnings].concat(),
+        warnings: [run.verdict(&access).warnings, share_warnings, gap_warnings].concat(),
     })
 }
 
@@ -185,12 +188,12 @@ fn stopped(results: Results, verdict: Verdict) -> Switched<FailbackTopic> {
 
 fn obstacle(findings: &[Finding]) -> KafkaError {
     let mut why = summary(&Vec::from_iter(findings.iter().map(|it| it.message.clone())));
-    if findings.iter().any(|it| it.kind == FindingKind::Access) {
+    why.push_str(access_check::advice(findings));
+    if findings.iter().any(|it| it.acl_issue.is_none()) {
         why.push_str(
-            ". Remove the grants that the other cluster lacks with `ottla acls remove`, or add its denials",
+            ". With --accept-differences the failback continues, and saves the records that it removes",
         );
     }
-    why.push_str(". With --accept-differences the failback continues, and saves the records that it removes");
     KafkaError::new(ErrorCode::OperationNotAttempted, why)
 }
 
@@ -267,6 +270,12 @@ fn pending_state(view: &MirrorView, name: &str) -> String {
     view.topic(name).map_or_else(|| format!("{name} is not in the mirror"), state_of)
 }
 
+fn is_truncating(view: &MirrorView, name: &str) -> bool {
+    view.topic(name).is_none_or(|it| {
+        !it.is_settled || matches!(it.topic.state, TopicState::Fenced | TopicState::Truncating)
+    })
+}
+
 struct Failback<'a> {
     env: &'a Env,
     client: &'a AdminClient,
@@ -307,14 +316,17 @@ impl Failback<'_> {
             groups: original.map_or(&options.groups, |it| &it.groups),
         };
         let findings = wider_access(self.client, self.other, selection).await.unwrap_or_else(|error| {
-            Some(vec![Finding::new(
-                FindingKind::Unreadable,
-                None,
-                format!("Cannot compare the ACLs: {error}"),
-            )])
+            Some(vec![
+                Finding::new(FindingKind::Unreadable, None, format!("Cannot compare the ACLs: {error}"))
+                    .about_acls(AclIssue::Unchecked),
+            ])
         });
         options.copy_acls = copying.is_some() && findings.is_some();
-        Verdict::new(findings.unwrap_or_default(), self.request.accepts_differences || copying.is_none())
+        let mut findings = findings.unwrap_or_default();
+        let accepted = access_check::take_accepted(self.request, &mut findings);
+        let mut verdict = Verdict::new(findings, self.request.accepts_differences || copying.is_none());
+        verdict.warnings.extend(accepted);
+        verdict
     }
 
     /// Reads the shared records back from the other cluster, unless that has been done for the same truncation.
@@ -350,6 +362,17 @@ impl Failback<'_> {
                        Run the command again with a longer --timeout, or with fewer --topics";
             AdminError::Other(why.to_owned())
         })
+    }
+
+    /// The gaps of the topics that this run turns into copies.
+    fn gaps(&self, results: &Results) -> Gaps {
+        let mut gaps = Gaps::default();
+        for (name, (_, checked)) in self.checked.lock().iter() {
+            if matches!(results.get(name), Some(Ok(Some(_)))) {
+                gaps.add(name, &checked.gaps);
+            }
+        }
+        gaps
     }
 
     fn waiter(&self) -> Waiter<'_> {
@@ -408,7 +431,7 @@ impl Failback<'_> {
             common_prefix(client, self.other, name, &ends, &pair.copy.offsets, pair.switch.first_local_epoch)
                 .await?;
         let mut offsets = Box::pin(confirm_prefix(client, self.other, name, &offsets)).await?;
-        let CheckedPrefix { findings, outdated, unmatched } =
+        let CheckedPrefix { findings, outdated, unmatched, .. } =
             Box::pin(self.check_prefix(pair, &offsets, &ends)).await?;
         let diverged =
             Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends, &unmatched)).await?;
@@ -474,7 +497,6 @@ impl Failback<'_> {
                 .collect()
         };
         let view = self.waiter().until(&unfenced).await?;
-        let fenced_at = Instant::now();
         let (mut truncations, mut waiter) = (Vec::new(), self.waiter());
         for pair in &pairs {
             let name = &pair.local.name;
@@ -505,8 +527,17 @@ impl Failback<'_> {
         }
         let rejected = self.send(MirrorChange::Truncate(truncations)).await?.rejected;
         results.extend(rejected.into_iter().map(|(name, why)| (name, Err(invalid(why)))));
-        self.await_copying(results).await?;
-        await_adoption(self.client, self.request, fenced_at).await;
+        let gaps = self.gaps(results);
+        if !gaps.is_empty() {
+            let truncating = |view: &MirrorView| {
+                let names =
+                    results.iter().filter(|(name, result)| result.is_ok() && is_truncating(view, name));
+                names.map(|(name, _)| pending_state(view, name)).collect()
+            };
+            let view = self.waiter().until(&truncating).await?;
+            Box::pin(gaps.accept(self.client, self.request, &view)).await?;
+        }
+        self.await_copying(results, &gaps).await?;
         Ok(shares.warnings)
     }
 
@@ -524,12 +555,9 @@ impl Failback<'_> {
         }
     }
 
-    async fn await_copying(&self, results: &mut Results) -> Result<(), AdminError> {
-        let is_pending = |view: &MirrorView, name: &str| {
-            view.topic(name).is_none_or(|it| {
-                !it.is_settled || matches!(it.topic.state, TopicState::Fenced | TopicState::Truncating)
-            })
-        };
+    async fn await_copying(&self, results: &mut Results, gaps: &Gaps) -> Result<(), AdminError> {
+        let is_pending =
+            |view: &MirrorView, name: &str| is_truncating(view, name) || gaps.is_pending(view, name);
         let pending = |view: &MirrorView| {
             let waiting = results.iter().filter(|(name, result)| result.is_ok() && is_pending(view, name));
             waiting.map(|(name, _)| pending_state(view, name)).collect()

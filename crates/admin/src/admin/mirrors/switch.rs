@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::access_check;
 use super::manage::{check_settings, reject_conflicts, undiscovered};
+use super::omissions::unverified_deletions;
 use super::promotion_check::{self, Verdict};
 use super::readiness::{blockers, is_writable, state_of};
 use super::waiting::{Waiter, summary};
@@ -121,11 +123,16 @@ pub async fn promote(
         }
         if reasons.is_empty() {
             verdict = Box::pin(promotion_check::run(client, request, &view, waiter.remaining())).await;
-            // The operator needs the findings of the last complete verification, and a longer timeout would not remove them.
+            // The operator needs the findings of the last complete verification, although they may have been resolved since.
             if verdict.is_overdue && !last_obstacles.is_empty() {
                 verdict.obstacles.clone_from(&last_obstacles);
+                for it in &mut verdict.obstacles {
+                    it.message
+                        .push_str(" (as of the last complete check; --timeout expired during the next one)");
+                }
+            } else if !verdict.is_overdue {
+                last_obstacles.clone_from(&verdict.obstacles);
             }
-            last_obstacles.clone_from(&verdict.obstacles);
             // A client may have returned to the source during a long verification.
             view = waiter.view().await?;
             reasons = verdict
@@ -166,7 +173,8 @@ pub async fn promote(
         };
         let is_final = request.dry_run
             || view.topics.iter().any(needs_operator)
-            || verdict.obstacles.iter().any(|it| !it.kind.may_pass());
+            || verdict.obstacles.iter().any(|it| !it.kind.may_pass())
+            || access_check::is_permanent(&view, &verdict.obstacles, promotion_check::WAIT);
         if is_final || !waiter.pause(&reasons).await {
             return Ok(Switched { topics: not_promoted(&view, &reasons, verdict.obstacles)?, warnings });
         }
@@ -245,14 +253,20 @@ fn not_promoted(
 ) -> Result<Vec<SwitchedTopic>, AdminError> {
     let (mut own, shared) = (blockers(view), summary(reasons));
     let mut differences = BTreeMap::<String, Vec<Finding>>::new();
-    let is_unverified = !obstacles.is_empty();
+    let mut advice = access_check::advice(&obstacles).to_owned();
+    if obstacles.iter().any(|it| it.acl_issue.is_none()) {
+        advice.push_str(". To promote regardless, pass --accept-differences");
+    }
     for it in obstacles {
         let Some(name) = it.topic.clone() else { continue };
         own.entry(name.clone()).or_default().push(it.message.clone());
         differences.entry(name).or_default().push(it);
     }
     if view.topics.iter().all(is_writable) {
-        return Err(AdminError::Other(format!("Cannot promote mirror {}: {shared}", view.mirror.name)));
+        return Err(AdminError::Other(format!(
+            "Cannot promote mirror {}: {shared}{advice}",
+            view.mirror.name
+        )));
     }
     let topics = view.topics.iter().map(|it| {
         let mut topic = SwitchedTopic::new(it, it);
@@ -263,10 +277,8 @@ fn not_promoted(
                 own.remove(&it.name).unwrap_or_else(|| vec![shared.clone()]),
             );
             topic.differences = differences.remove(&it.name).unwrap_or_default();
-            if let Some(message) =
-                topic.error.as_mut().and_then(|it| it.message.as_mut()).filter(|_| is_unverified)
-            {
-                message.push_str(". To promote regardless, pass --accept-differences");
+            if let Some(message) = topic.error.as_mut().and_then(|it| it.message.as_mut()) {
+                message.push_str(&advice);
             }
         }
         topic
@@ -290,6 +302,8 @@ pub async fn failover(
     let is_pending =
         |it: &&TopicView| !request.dry_run && !is_writable(it) && !rejected.contains_key(&it.name);
     let after = waiter.until(&|view| view.topics.iter().filter(is_pending).map(state_of).collect()).await?;
+    let mut warnings = before.left_behind();
+    warnings.extend(Box::pin(unverified_deletions(client, &before)).await);
     let topics = after.topics.iter().map(|it| {
         let mut topic = SwitchedTopic::new(it, before.topic(&it.name).unwrap_or(it));
         if let Some(why) = rejected.get(&it.name) {
@@ -302,5 +316,5 @@ pub async fn failover(
         }
         topic
     });
-    Ok(Switched { topics: topics.collect(), warnings: before.left_behind() })
+    Ok(Switched { topics: topics.collect(), warnings })
 }
