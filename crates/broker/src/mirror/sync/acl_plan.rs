@@ -368,7 +368,6 @@ mod tests {
             owned: acls("+Ga:g> +Ga:held +Gb:g>"),
             switched_topics: ["moved".to_owned()].into(),
             held_groups: ["held".to_owned()].into(),
-            ..Local::default()
         };
         let (topics, groups) = (scope("other", ["", "", "moved"]), scope("held", ["held", "", "g1"]));
         assert_eq!(wanted(&[], &local, &topics, &groups).unwrap(), acls("+Ga:g>"));
