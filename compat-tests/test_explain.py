@@ -256,10 +256,13 @@ def test_a_follower_that_does_not_fetch(cluster, cli, name):
     cluster.node(2).pause()
     try:
         # Not `write`: librdkafka may send its Metadata request to the paused node.
+        producer.produce(name, b"x", partition=0)
+        assert producer.flush(60) == 0
+        until("the ISR shrinks", lambda: cluster.in_sync(name, 1, nodes=[cluster.node(1)]))
+        # Only now has the leader certainly handled the fetch that the follower sent before its pause.
         for _ in range(5):
             producer.produce(name, b"x", partition=0)
         assert producer.flush(60) == 0
-        until("the ISR shrinks", lambda: cluster.in_sync(name, 1, nodes=[cluster.node(1)]))
         impatient = Explain(*cli.connection, "--api-timeout-ms", 1000)
         impatient.expect(("partition", f"{name}-0"), UNDER_REPLICATED=r"lacks the replicas \[2\]",
                          REPLICA_LAGGING=r"no response within.*Last fetch: \d+ s ago. The leader has appended [5-7] offsets since")
