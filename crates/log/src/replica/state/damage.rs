@@ -24,7 +24,8 @@ impl Reader {
 pub(in crate::replica) struct Damage {
     /// Nothing is to be trusted from here on.
     from: Option<Offset>,
-    /// Who was sent records last, and from which offset on.
+    /// Who was sent records last, and from which offset on, the latest first. A reader's number is only compared: it counts the
+    /// connections of the whole process, so a simulated run must not depend on its value.
     readers: Option<Box<[Option<(Reader, Offset)>; READERS]>>,
     /// The offset and size of reads that wait for verification.
     to_verify: Vec<(Offset, u32)>,
@@ -38,13 +39,17 @@ impl Damage {
 
     /// True if `reader` was sent records from `offset` on the last time too, which suggests that it rejected them. Forgets that.
     pub(in crate::replica) fn take_repeat(&mut self, reader: Reader, offset: Offset) -> bool {
-        let place = self.readers.as_mut().map(|readers| &mut readers[reader.0 as usize % READERS]);
-        place.is_some_and(|place| place.take_if(|last| *last == (reader, offset)).is_some())
+        let mut places = self.readers.iter_mut().flat_map(|readers| readers.iter_mut());
+        places.any(|place| place.take_if(|last| *last == (reader, offset)).is_some())
     }
 
     /// `reader` is sent records from `offset` on.
     pub(in crate::replica) fn sent(&mut self, reader: Reader, offset: Offset) {
-        self.readers.get_or_insert_default()[reader.0 as usize % READERS] = Some((reader, offset));
+        let readers = self.readers.get_or_insert_default();
+        let own = readers.iter().position(|place| place.is_some_and(|(known, _)| known == reader));
+        let replaced = own.or_else(|| readers.iter().position(Option::is_none)).unwrap_or(READERS - 1);
+        readers[..=replaced].rotate_right(1);
+        readers[0] = Some((reader, offset));
     }
 
     pub(in crate::replica) fn found(&mut self, at: Offset) {
@@ -83,5 +88,20 @@ impl Damage {
 
     pub(in crate::replica) fn take_unverified(&mut self) -> Vec<(Offset, u32)> {
         std::mem::take(&mut self.to_verify)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_readers_are_remembered_whatever_their_numbers() {
+        let (mut damage, reader) = (Damage::default(), |at: usize| Reader((at * READERS) as u64));
+        (0..=READERS).for_each(|at| damage.sent(reader(at), 5));
+        damage.sent(reader(3), 6);
+        let others: Vec<_> = (0..=READERS).filter(|at| !damage.take_repeat(reader(*at), 5)).collect();
+        assert_eq!(others, [0, 3], "the oldest one is forgotten, and one has moved on");
+        assert!(damage.take_repeat(reader(3), 6) && !damage.take_repeat(reader(3), 6));
     }
 }
