@@ -16,7 +16,7 @@ fn each_kind_of_switch_passes() {
 /// Both seeds have two mirrors. The first stalls the high watermark, and the second fails over.
 #[test]
 fn a_varied_source_and_operator_pass() {
-    for (seed, event) in [(120, "serves the stalled record"), (101, "responses were empty")] {
+    for (seed, event) in [(120, "serves the stalled record"), (107, "responses were empty")] {
         let outcome = run(seed);
         assert_eq!(outcome.violation, None, "cargo dev sim --mirror --seed {seed}");
         assert!(outcome.trace.iter().any(|line| line.contains(event)), "seed {seed}: {event}");
