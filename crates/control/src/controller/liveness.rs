@@ -209,7 +209,7 @@ impl Liveness {
     /// Lengthens all sessions if no request at all has arrived for `silence`. Several brokers rarely fail together, so this controller is
     /// probably cut off. If they have all failed, fencing them helps no client, because no broker is left to take over.
     pub(super) fn excuse_silence(&mut self, silence: Ms, now: Ms) {
-        if self.sessions.values().any(|session| session.is_local) {
+        if self.has_local_broker() {
             self.excuse_remote_silence(now);
         } else if silence >= self.timeout / 2 && self.sessions.len() > 1 {
             self.allow_reconnecting(silence, now);
@@ -218,7 +218,7 @@ impl Liveness {
 
     /// True if this controller runs beside a broker, and none of several other brokers has sent a heartbeat for half a lease period.
     pub(super) fn is_cut_off(&self, now: Ms) -> bool {
-        self.sessions.values().any(|session| session.is_local) && self.remote_silent_since(now).is_some()
+        self.has_local_broker() && self.remote_silent_since(now).is_some()
     }
 
     /// The time of the last heartbeat of the other brokers, if there are several and all are late.
@@ -337,6 +337,10 @@ impl Liveness {
     /// When the next session ends unless its broker is heard; `None` if none can.
     pub fn next_deadline(&self) -> Option<Ms> {
         self.remote().map(|(id, s)| self.ends(*id, s)).min()
+    }
+
+    fn has_local_broker(&self) -> bool {
+        self.sessions.values().any(|session| session.is_local)
     }
 
     /// The sessions that can end.

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 
 use crate::types::Threshold;
 
-const PAGE_BYTES: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 
 /// The offset and length of a direct write are multiples of this. Most disks accept 512, but then read and rewrite 4 KiB themselves.
 pub fn block_bytes() -> usize {

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use memmap2::{MmapMut, MmapRaw};
 use parking_lot::Mutex;
 
-const PAGE_BYTES: usize = 4096;
+use super::aligned::PAGE_BYTES;
+
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const BUFFERS_PER_SLAB: usize = u64::BITS as usize;
 

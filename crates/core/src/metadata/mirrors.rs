@@ -214,16 +214,7 @@ impl MetadataImage {
     #[doc(hidden)]
     pub fn mirrored_acls(&self, mirror: &str) -> Vec<SourceAcl> {
         let acls = self.mirrored_acl_ids(mirror).into_iter().filter_map(|id| self.acls.get(id));
-        acls.map(|acl| SourceAcl {
-            resource_type: acl.resource_type,
-            resource_name: acl.resource_name.to_string(),
-            pattern_type: acl.pattern_type,
-            principal: acl.principal.to_string(),
-            host: acl.host.to_string(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        })
-        .collect()
+        acls.map(|acl| SourceAcl::from(&**acl)).collect()
     }
 
     #[doc(hidden)]
@@ -257,6 +248,20 @@ impl MetadataImage {
         let from = self.configs.by_resource.range(ConfigResource::new(RESOURCE_TYPE, prefix.as_str())..);
         from.take_while(|(resource, _)| resource.kind == RESOURCE_TYPE)
             .map_while(move |(resource, pieces)| Some((resource.name.strip_prefix(prefix.as_str())?, pieces)))
+    }
+}
+
+impl From<&Acl> for SourceAcl {
+    fn from(acl: &Acl) -> SourceAcl {
+        SourceAcl {
+            resource_type: acl.resource_type,
+            resource_name: acl.resource_name.to_string(),
+            pattern_type: acl.pattern_type,
+            principal: acl.principal.to_string(),
+            host: acl.host.to_string(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        }
     }
 }
 

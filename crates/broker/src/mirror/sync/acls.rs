@@ -12,7 +12,6 @@ use super::{MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
 use crate::config::internal_topics::INTERNAL_TOPICS;
 use crate::metadata::MetadataImage;
-use crate::metadata::acls::Acl;
 use crate::mirror::source::printable;
 use crate::schema::api::DescribeAclsRequest;
 use crate::schema::mirror::{BrokerChange, GroupLocation, Mirror, NameFilter, SourceAcl};
@@ -107,7 +106,7 @@ impl MirrorCoordinator {
         let (mut topics, mut groups) =
             (Scope::new(mirror.options.topics.compile()?), Scope::new(mirror.options.groups.compile()?));
         let mut local = Local {
-            acls: image.acls().iter().map(|(_, acl)| source_form(acl)).collect_btree(),
+            acls: image.acls().iter().map(|(_, acl)| SourceAcl::from(&**acl)).collect_btree(),
             owned: BTreeSet::from_iter(image.mirrored_acls(&self.mirror)),
             ..Local::default()
         };
@@ -169,18 +168,6 @@ impl MirrorCoordinator {
             rejected.append(&mut result.rejected);
         }
         expect_none(rejected)
-    }
-}
-
-fn source_form(acl: &Acl) -> SourceAcl {
-    SourceAcl {
-        resource_type: acl.resource_type,
-        resource_name: acl.resource_name.to_string(),
-        pattern_type: acl.pattern_type,
-        principal: acl.principal.to_string(),
-        host: acl.host.to_string(),
-        operation: acl.operation,
-        permission_type: acl.permission_type,
     }
 }
 
