@@ -6,7 +6,9 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::node::CONTROLLER_PORT;
-use super::scenario::{BROKERS, Scenario, end_offset, ms, name, outcome, produce, with_controllers};
+use super::scenario::{
+    BROKERS, Scenario, end_offset, ms, name, outcome, produce, with_controllers, with_properties,
+};
 use crate::schema::api::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use crate::schema::api::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
@@ -29,6 +31,14 @@ async fn coordinate_on_first_broker(cluster: &Scenario) {
     writes(&mut cluster.client(1).await).await;
 }
 
+async fn fetch(client: &mut Client, topic: &'static str, offset: i64) -> Result<(), ErrorCode> {
+    let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(100);
+    let topic = FetchTopic::default().with_topic(name(topic)).with_partitions(vec![partition]);
+    let request = FetchRequest::default().with_replica_id((-1).into()).with_session_epoch(-1);
+    let fetched = client.call(11, &request.with_max_bytes(100).with_topics(vec![topic])).await.unwrap();
+    outcome(fetched.responses[0].partitions[0].error_code, ())
+}
+
 /// Requests that need no follower.
 async fn reads(client: &mut Client) {
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
@@ -37,11 +47,7 @@ async fn reads(client: &mut Client) {
     produce(client, "t", 1).await.expect("acks=1");
     produce(client, "solo", -1).await.expect("one replica");
     end_offset(client, "t").await.expect("ListOffsets");
-    let partition = FetchPartition::default().with_partition_max_bytes(100);
-    let topic = FetchTopic::default().with_topic(name("t")).with_partitions(vec![partition]);
-    let fetch = FetchRequest::default().with_replica_id((-1).into()).with_session_epoch(-1);
-    let fetched = client.call(11, &fetch.with_max_bytes(100).with_topics(vec![topic])).await.unwrap();
-    outcome(fetched.responses[0].partitions[0].error_code, ()).expect("Fetch");
+    fetch(client, "t", 0).await.expect("Fetch");
     let found = client.call(3, &FindCoordinatorRequest::default().with_key(ID)).await.unwrap();
     assert_eq!(outcome(found.error_code, found.node_id.0), Ok(1), "FindCoordinator");
 }
@@ -193,6 +199,34 @@ fn a_combined_controller_whose_port_is_blocked_moves_no_leader() {
 }
 
 #[test]
+fn a_combined_controller_does_not_balance_leaders_just_after_its_port_is_blocked() {
+    let balances = ["auto.leader.rebalance.enable=true", "leader.imbalance.check.interval.seconds=10"];
+    with_properties(&[3], &balances, async |cluster| {
+        cluster.create_topic("t", &BROKERS).await;
+        let lose_preferred_leader = async || {
+            cluster.stop(1).await;
+            cluster.start(1).await;
+        };
+        let until_balanced = async || {
+            while cluster.state(3, "t").0 != 1 {
+                sleep(ms(10)).await;
+            }
+        };
+        // A balancing shows when the next one is due.
+        lose_preferred_leader().await;
+        until_balanced().await;
+        let next = Instant::now() + ms(10_000);
+        lose_preferred_leader().await;
+        tokio::time::sleep_until(next - ms(200)).await;
+        cluster.hosts[&3].net.set_port_blocked(CONTROLLER_PORT, true);
+        sleep(ms(3000)).await;
+        assert_eq!(cluster.state(3, "t").0, 2);
+        cluster.hosts[&3].net.set_port_blocked(CONTROLLER_PORT, false);
+        until_balanced().await;
+    });
+}
+
+#[test]
 fn a_combined_controller_takes_over_from_silent_brokers_after_the_session_timeout() {
     with_controllers(&[3], async |cluster| {
         cluster.cut(3, &[1, 2]);
@@ -308,6 +342,20 @@ fn a_replaced_leader_does_not_serve_its_outdated_log_after_its_successors_have_s
             cluster.until_writable(&BROKERS).await;
         });
     }
+}
+
+#[test]
+fn a_leader_that_may_have_been_replaced_does_not_reset_a_consumer_that_is_ahead() {
+    with_controllers(&[4], async |cluster| {
+        let mut client = cluster.client(1).await;
+        assert_eq!(fetch(&mut client, "t", 5).await, Err(ErrorCode::OffsetOutOfRange));
+        cluster.cut(4, &BROKERS);
+        cluster.cut(3, &[1, 2]);
+        sleep(ms(3000)).await;
+        assert_eq!(fetch(&mut client, "t", 0).await, Ok(()));
+        assert_eq!(fetch(&mut client, "t", 5).await, Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(fetch(&mut client, "solo", 5).await, Err(ErrorCode::OffsetOutOfRange));
+    });
 }
 
 #[test]

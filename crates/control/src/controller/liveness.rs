@@ -221,11 +221,21 @@ impl Liveness {
         self.has_local_broker() && self.remote_silent_since(now).is_some()
     }
 
+    /// True if this controller runs beside a broker, and none of several other brokers has sent a heartbeat at `time` or later.
+    pub(super) fn may_be_cut_off_since(&self, time: Ms) -> bool {
+        self.has_local_broker() && self.last_remote_heartbeat().is_some_and(|last| last < time)
+    }
+
     /// The time of the last heartbeat of the other brokers, if there are several and all are late.
     fn remote_silent_since(&self, now: Ms) -> Option<Ms> {
+        self.last_remote_heartbeat().filter(|last| now - last >= self.timeout / 2)
+    }
+
+    /// `None` unless there are several other brokers.
+    fn last_remote_heartbeat(&self) -> Option<Ms> {
         let heard = self.remote().filter_map(|(id, _)| self.paces.get(id)).map(|pace| pace.heard_at);
         let (brokers, last) = heard.fold((0, Ms::MIN), |(count, last), at| (count + 1, last.max(at)));
-        (brokers > 1 && now - last >= self.timeout / 2).then_some(last)
+        (brokers > 1).then_some(last)
     }
 
     /// Records that another broker has probed the local one.

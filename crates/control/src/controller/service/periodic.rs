@@ -10,6 +10,7 @@ use crate::controller::command::{Command, Reply};
 use crate::controller::decide::access::tokens;
 use crate::controller::decide::{deletion, pending};
 use crate::controller::{AccessCommand, BoundCommand, waits};
+use crate::types::Ms;
 
 /// How often the grace periods are checked while any deleted topic is kept.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,12 +21,14 @@ pub(super) struct Round {
     every: Duration,
     /// `None` if never.
     pub(super) next: Option<Instant>,
+    /// Since when it has been due, until it is held.
+    due_since: Option<Ms>,
 }
 
 impl Round {
     pub(super) fn new(what: Command, every: Option<Duration>) -> Round {
         let next = every.map(|every| Instant::now() + every);
-        Round { what, every: every.unwrap_or_default(), next }
+        Round { what, every: every.unwrap_or_default(), next, due_since: None }
     }
 }
 
@@ -34,10 +37,17 @@ impl Controller {
     pub(super) async fn hold_rounds(&mut self, active: &mut Active) -> bool {
         let now = Instant::now();
         for at in 0..active.rounds.len() {
-            let round = &active.rounds[at];
-            if round.next.is_none_or(|next| next > now) {
+            let round = &mut active.rounds[at];
+            if round.next.is_some_and(|next| next <= now) {
+                round.due_since.get_or_insert(self.monotonic_ms());
+                round.next = Some(now + round.every);
+            }
+            let Some(due_since) = round.due_since else { continue };
+            // A controller notices only after half a lease period that it is cut off. A new leader would not learn of its election then.
+            if matches!(round.what, Command::BalanceLeaders) && active.live.may_be_cut_off_since(due_since) {
                 continue;
             }
+            round.due_since = None;
             let (answer, mut answered) = oneshot::channel();
             let waiting = Waiting::new(Queued::Cluster(round.what.clone()), answer);
             if !self.serve(active, vec![waiting]).await {

@@ -150,14 +150,17 @@ impl Partition {
         self.lock_for_request().and_then(|state| self.check_lease(&state)).is_ok()
     }
 
-    /// True if another replica may have led, and acknowledged records, since the controller lease expired. A follower whose port refuses
-    /// connections counts as promising, but that says nothing about what it did before it stopped.
+    /// True if another replica may have led, and acknowledged records, since the controller lease expired. A leader serves in that state
+    /// while a majority of the brokers has no controller.
     #[doc(hidden)]
     pub fn may_be_stale(&self) -> bool {
-        let is_only_replica =
-            |state: &State| matches!(&state.role, Role::Leader(leader) if leader.followers().is_empty());
         self.shared.lease.check().is_err()
-            && !self.lock_for_request().is_ok_and(|state| is_only_replica(&state))
+            && self.lock_for_request().map_or(true, |state| self.may_be_stale_in(&state))
+    }
+
+    pub(super) fn may_be_stale_in(&self, state: &State) -> bool {
+        let is_only_replica = matches!(&state.role, Role::Leader(leader) if leader.followers().is_empty());
+        !is_only_replica && self.shared.lease.check().is_err()
     }
 
     /// True if this broker leads as far as it knows, and may have been replaced. Does not wait for a partition that is in use.

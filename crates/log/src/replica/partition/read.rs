@@ -77,11 +77,7 @@ impl Partition {
         if found.is_cold {
             return (found, Some(Deferred::Cold));
         }
-        // A replica that is being repaired has truncated records that exist. OFFSET_OUT_OF_RANGE would reset the consumer.
-        if found.error == ErrorCode::OffsetOutOfRange
-            && matches!(state.role, Role::NotLeader { .. })
-            && !state.may_elect(self.shared.node_id)
-        {
+        if found.error == ErrorCode::OffsetOutOfRange && self.may_exist_elsewhere(&state, read) {
             found.error = ErrorCode::NotLeaderOrFollower;
         }
         if let Some(follower) = &read.follower
@@ -107,6 +103,20 @@ impl Partition {
         }
         self.shared.hooks.on_read(self, &mut state, unfinished.is_unverified.then_some(read));
         (found, unfinished.remote.map(Deferred::Remote))
+    }
+
+    /// True if another replica may have the offset that this log lacks. `OFFSET_OUT_OF_RANGE` would reset the consumer.
+    fn may_exist_elsewhere(&self, state: &State, read: &Read<'_>) -> bool {
+        match state.role {
+            // A replica that is being repaired has truncated records that exist.
+            Role::NotLeader { .. } => !state.may_elect(self.shared.node_id),
+            // The consumer may have read from a successor of which this leader has not learned.
+            Role::Leader(_) => {
+                let (_, end) = state.log_offsets();
+                read.follower.is_none() && read.offset > end && self.may_be_stale_in(state)
+            }
+            Role::Offline | Role::Gone(_) => false,
+        }
     }
 
     /// Has the reader notified of the next change. Returns true if its session may skip the partition until then.
