@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use memmap2::{MmapMut, MmapRaw};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::aligned::PAGE_BYTES;
 
@@ -49,7 +49,11 @@ impl Slabs {
         let mut slabs = self.slabs.lock();
         let slab = match slabs.iter().find(|slab| slab.free.load(Ordering::Relaxed) != 0) {
             Some(slab) => Arc::clone(slab),
-            None => Arc::clone(slabs.push_mut(Arc::new(Slab::new(self.buffer_bytes)))),
+            None => {
+                // The kernel may compact memory to find a huge page, and other logs must not wait for that.
+                let slab = MutexGuard::unlocked(&mut slabs, || Slab::new(self.buffer_bytes));
+                Arc::clone(slabs.push_mut(Arc::new(slab)))
+            }
         };
         // Bits are cleared only under the lock.
         let index = slab.free.load(Ordering::Relaxed).trailing_zeros();

@@ -7,6 +7,7 @@ use super::{BATCHES, Cx, Metrics, PARTITIONS, SINGLE, Scenario, replication, wro
 use crate::bench::frames::Shape;
 use crate::bench::load::produce::{self, Node, Plan, Until};
 use crate::install;
+use crate::process::quietly;
 
 /// Each column, and the `perf` events that it sums.
 const COUNTS: [(&str, &[&str]); 7] = [
@@ -18,11 +19,11 @@ const COUNTS: [(&str, &[&str]); 7] = [
     ("file_writes", &["syscalls:sys_enter_pwritev", "syscalls:sys_enter_pwrite64"]),
     ("syncs", &["syscalls:sys_enter_fdatasync", "syscalls:sys_enter_fsync"]),
 ];
-const LESS: &[&str] = &["switches", "system_calls", "broker_cpu_us_per_req", "ack_p50_ms"];
+const LESS: &[&str] = &["switches", "system_calls", "allocations", "broker_cpu_us_per_req", "ack_p50_ms"];
 
 pub(super) const RECORD: Scenario = Scenario {
     name: "counts-record",
-    about: "one record at a time to three replicas: context switches and system calls for each; needs perf",
+    about: "one record at a time to three replicas: its switches, system calls and allocations; needs perf",
     more: &[],
     less: LESS,
     run: |cx| run(cx, SINGLE),
@@ -49,26 +50,58 @@ fn run(cx: &Cx<'_>, shape: Shape) -> io::Result<Metrics> {
         produce::run(&nodes, &topic, &Plan { shape, connections: 1, in_flight: 1, until })
     };
     load(cx.warmup)?;
-    let perf = start_perf(&pids)?;
-    let done = load(cx.window(5));
-    // This closes the input of `cat`, and perf reports when that exits.
-    let report = String::from_utf8_lossy(&perf.wait_with_output()?.stderr).into_owned();
-    let done = done?;
+    let counted = |events: &[&str]| {
+        let perf = start_perf(&pids, events)?;
+        let done = load(cx.window(5));
+        // This closes the input of `cat`, and perf reports when that exits.
+        let report = String::from_utf8_lossy(&perf.wait_with_output()?.stderr).into_owned();
+        io::Result::Ok((done?, report))
+    };
+    let (done, report) = counted(&COUNTS.map(|(_, events)| events).concat())?;
     let mut metrics = Metrics::default();
     for (name, events) in COUNTS {
         let sum = events.iter().map(|event| count_of(&report, event)).sum::<io::Result<f64>>()?;
         metrics.put(name, sum / done.requests as f64);
     }
+    // The probe slows every allocation down, so it has a measurement of its own.
+    let probe = AllocationProbe::add(pids[0])?;
+    let (probed, report) = counted(&[&probe.event])?;
     metrics
+        .put("allocations", count_of(&report, &probe.event)? / probed.requests as f64)
         .put("broker_cpu_us_per_req", done.usage.broker_s * 1e6 / done.requests as f64)
         .acknowledged(&done.acknowledged)
         .usage(&done.usage);
     replication::finish(&cluster, metrics)
 }
 
-/// Returns once perf counts, which it does for as long as its child `cat` runs.
-fn start_perf(pids: &[u32]) -> io::Result<Child> {
-    let events = COUNTS.iter().flat_map(|(_, events)| events.iter().copied()).collect::<Vec<_>>().join(",");
+/// A `perf` event for the calls of the allocator. The kernel keeps it until it is dropped.
+struct AllocationProbe {
+    event: String,
+}
+
+impl AllocationProbe {
+    /// Adds the event for the binary that the process `pid` runs.
+    fn add(pid: u32) -> io::Result<AllocationProbe> {
+        let binary = std::fs::read_link(format!("/proc/{pid}/exe"))?;
+        let event = format!("ottla_bench:allocation_{pid}");
+        let mut command = install::command("perf", &["probe", "--exec"]);
+        command.arg(binary).args(["--add", &format!("{event}=mi_malloc_aligned")]);
+        quietly(command).map_err(wrong)?;
+        Ok(AllocationProbe { event })
+    }
+}
+
+impl Drop for AllocationProbe {
+    fn drop(&mut self) {
+        if let Err(why) = quietly(install::command("perf", &["probe", "--del", &self.event])) {
+            eprintln!("The perf event {} is left behind: {why}", self.event);
+        }
+    }
+}
+
+/// Returns once perf counts `events`, which it does for as long as its child `cat` runs.
+fn start_perf(pids: &[u32], events: &[&str]) -> io::Result<Child> {
+    let events = events.join(",");
     let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let mut command = install::command("perf", &["stat", "-x,", "-e", &events, "-p", &pids, "--", "cat"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -80,7 +113,7 @@ fn start_perf(pids: &[u32]) -> io::Result<Child> {
         return Ok(perf);
     }
     let output = perf.wait_with_output()?;
-    Err(wrong(format!("perf cannot count system calls: {}", String::from_utf8_lossy(&output.stderr))))
+    Err(wrong(format!("perf cannot count {events}: {}", String::from_utf8_lossy(&output.stderr))))
 }
 
 /// Finds `event` in the output of `perf stat -x,`.
