@@ -19,6 +19,30 @@ impl Cluster {
         append(&self.nodes[0].broker.replicas.partition(topic, 0).unwrap(), &batch.finish());
     }
 
+    /// Writes a record that replaces the previous one.
+    fn overwrite(&self, topic: &str, timestamp: i64) {
+        let mut batch = BatchBuilder::new(0);
+        batch.append(timestamp, Some(b"key"), Some(b"value"));
+        append(&self.nodes[0].broker.replicas.partition(topic, 0).unwrap(), &batch.finish());
+    }
+
+    /// Overwrites one key, with timestamps from before the mirror, until the first record after `offset` has been compacted away.
+    async fn compact_at(&self, topic: &str, offset: Offset) {
+        let mut fetch = crate::node::test_node::long_poll().with_max_wait_ms(0);
+        fetch.topics[0].topic = crate::schema::text(topic).into();
+        fetch.topics[0].partitions[0].fetch_offset = offset;
+        for round in 2..150 {
+            self.overwrite(topic, round * 1_000);
+            sleep(Duration::from_secs(2)).await;
+            let mut response = self.admin.call(crate::admin::Target::Any, 12..=12, &fetch).await.unwrap();
+            let records = response.responses[0].partitions[0].records.take().unwrap();
+            if crate::wire::batch::BatchHeader::new(&records).is_some_and(|it| it.base_offset() > offset) {
+                return;
+            }
+        }
+        panic!("offset {offset} of {topic} is not compacted");
+    }
+
     fn partition_error(&self, topic: &str) -> Option<String> {
         let report = self.nodes[0].broker.mirroring()?.report(&MirrorQuery::default());
         report.topics.into_iter().find(|it| it.name == topic)?.partitions.pop()?.error
@@ -39,11 +63,11 @@ fn prefixed(name: &str) -> acls::Acl {
 
 #[test]
 fn empty_responses_stall_a_compacted_topic_and_skip_nothing() {
-    // With the older timestamp, ListOffsets does not show the new record.
-    for timestamp in [2_000, 500] {
+    // With an older timestamp, or without any, ListOffsets does not show the new record.
+    for (first, timestamp) in [(1_000, 2_000), (1_000, 500), (-1, -1)] {
         with_clusters(1, async |_, source, target| {
             source.create("state", &COMPACTED).await;
-            source.write_keyed("state", 1_000);
+            source.write_keyed("state", first);
             target.mirror(source, MirrorOptions::default()).await;
             until("the first record is copied", &|| target.bounds("state") == Some((0, 1))).await;
             target.empty_responses.set_active(true);
@@ -119,6 +143,92 @@ fn records_are_missed_after_the_retention_has_emptied_the_copy() {
             cluster.configure("a", "retention.ms", Some("1")).await;
             until("the log is empty", &|| cluster.bounds("a") == Some((end, end))).await;
         }
+        target.act(TopicAction::Resume { accept_gap: false }).await;
+        until("the topic fails", &|| target.cause("a") == Some(FailureCause::RecordsMissed)).await;
+    });
+}
+
+#[test]
+fn tombstones_are_missed_whatever_the_settings_were_before_or_become_later() {
+    for policy in ["compact", "delete"] {
+        with_clusters(1, async |_, source, target| {
+            let settings =
+                [("cleanup.policy", policy), ("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0")];
+            source.create("state", &settings).await;
+            source.write_keyed("state", 1_000);
+            target.mirror(source, MirrorOptions::default()).await;
+            until("the first copy ends", &|| target.bounds("state") == Some((0, 1))).await;
+            target.act(TopicAction::Pause).await;
+            source.configure("state", "cleanup.policy", Some("compact")).await;
+            source.configure("state", "delete.retention.ms", Some("1000")).await;
+            source.compact_at("state", 1).await;
+            let has_failed = || target.cause("state") == Some(FailureCause::TombstonesMissed);
+            for accept_gap in [false, false, true] {
+                target.act(TopicAction::Resume { accept_gap }).await;
+                until("the topic is resumed", &|| !has_failed()).await;
+                if !accept_gap {
+                    until("the topic fails", &has_failed).await;
+                    assert_eq!(target.bounds("state"), Some((0, 1)));
+                    source.configure("state", "delete.retention.ms", None).await;
+                    sleep(ROUNDS).await;
+                }
+            }
+            until("the gap is passed", &|| target.bounds("state") == source.bounds("state")).await;
+        });
+    }
+}
+
+#[test]
+fn tombstones_are_missed_although_the_retention_is_raised_before_the_next_fetch() {
+    with_clusters(1, async |_, source, target| {
+        let settings = [
+            ("cleanup.policy", "compact"),
+            ("delete.retention.ms", "1000"),
+            ("segment.ms", "100"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        source.create("state", &settings).await;
+        source.write_keyed("state", 1_000);
+        target.mirror(source, MirrorOptions::default()).await;
+        until("the first copy ends", &|| target.bounds("state") == Some((0, 1))).await;
+        target.empty_responses.set_active(true);
+        source.compact_at("state", 1).await;
+        target.act(TopicAction::Pause).await;
+        source.configure("state", "delete.retention.ms", None).await;
+        target.act(TopicAction::Resume { accept_gap: false }).await;
+        sleep(ROUNDS).await;
+        target.empty_responses.set_active(false);
+        until("the topic fails", &|| target.cause("state") == Some(FailureCause::TombstonesMissed)).await;
+    });
+}
+
+#[test]
+fn records_are_missed_after_an_emptied_copy_has_moved() {
+    runtime(1).block_on(async {
+        let (net, quick) =
+            (SimNet::new(Rng::new(1), 2), "log.initial.task.delay.ms=0 log.retention.check.interval.ms=200");
+        let source = Cluster::start(&net, "source", 1, quick).await;
+        let target = Cluster::start(&net, "target", 2, quick).await;
+        source.create("a", &[("retention.ms", "-1")]).await;
+        source.write_keyed("a", 1_000);
+        target.mirror(&source, MirrorOptions::default()).await;
+        let leader = || target.nodes[0].image().topics().partition("a", 0).unwrap().leader;
+        let node = || &target.nodes[leader() as usize - 1];
+        let copy = || {
+            node().broker.replicas.partition("a", 0).ok().map(|it| (it.log_offsets().0, it.high_watermark()))
+        };
+        until("the record is copied", &|| copy() == Some((0, 1))).await;
+        source.configure("a", "retention.ms", Some("1")).await;
+        until("both logs are empty", &|| [copy(), source.bounds("a")] == [Some((1, 1)); 2]).await;
+        let (other, partition) = (3 - leader(), crate::types::TopicPartition::new("a", 0));
+        crate::admin::reassignment::alter(&target.admin, &[(&partition, Some(&[other][..]))]).await.unwrap();
+        until("the copy has moved", &|| leader() == other).await;
+        sleep(ROUNDS).await;
+        target.act(TopicAction::Pause).await;
+        let is_paused = || node().image().mirrored_topics().all(|it| it.state == TopicState::Paused);
+        until("the leader has paused", &is_paused).await;
+        source.write_keyed("a", 1_000);
+        until("the record is deleted", &|| source.bounds("a") == Some((2, 2))).await;
         target.act(TopicAction::Resume { accept_gap: false }).await;
         until("the topic fails", &|| target.cause("a") == Some(FailureCause::RecordsMissed)).await;
     });

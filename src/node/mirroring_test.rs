@@ -380,6 +380,9 @@ mod rights;
 #[path = "mirror_complete_test.rs"]
 mod complete;
 
+#[path = "mirror_failback_test.rs"]
+mod failback;
+
 #[path = "mirror_groups_test.rs"]
 mod groups;
 

@@ -10,14 +10,14 @@ use super::source::{self, SourceError, printable};
 use super::sync::acls;
 use super::sync::settings::{MIN_ISR_KEY, with_higher_min_isr};
 use super::sync::source_reads::{Listing, ask, list_named, named_topics};
-use crate::admin::{AdminClient, Target};
+use crate::admin::{AdminClient, Target, mirrors};
 use crate::config::Props;
 use crate::metadata::MetadataImage;
 use crate::schema::api::{
     DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
     MetadataRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
 };
-use crate::schema::mirror::{NameMatcher, SourceCheck, SourceCheckResult, is_internal_topic};
+use crate::schema::mirror::{MirrorQuery, NameMatcher, SourceCheck, SourceCheckResult, is_internal_topic};
 use crate::security::acl::Operation;
 use crate::types::{ErrorCode, NodeId};
 
@@ -64,6 +64,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     checker.brokers_and_groups(&listing.brokers, &groups, lists_all_groups).await;
     if check.options.copy_acls {
         checker.acls(context, &topics).await;
+        checker.opposite_mirrors(context).await;
     }
     Ok(checker.result)
 }
@@ -144,6 +145,21 @@ impl Checker<'_> {
             with(ErrorCode::UnknownTopicOrPartition),
         ));
         Ok(())
+    }
+
+    /// Two clusters may copy each other's ACLs only for different names. A Kafka source has no mirrors, and rejects the request.
+    async fn opposite_mirrors(&mut self, context: &MirrorContext) {
+        let Ok(theirs) = ask(Box::pin(mirrors::describe(self.client, &MirrorQuery::default()))).await else {
+            return;
+        };
+        let opposite = theirs.mirrors.iter().map(|it| &it.mirror).filter(|it| {
+            *it.source_cluster_id == *context.cluster.id && it.options.copy_acls && it.new_topics.is_some()
+        });
+        self.result.warnings.extend(finding(
+            "A revoked ACL comes back if this mirror selects the same topic or group as one of these mirrors of the source, which \
+             copy this cluster's ACLs",
+            opposite.map(|it| it.name.as_str()).collect(),
+        ));
     }
 
     /// The setting is not copied, because it depends on the replicas in this cluster.

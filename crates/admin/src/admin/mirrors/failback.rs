@@ -2,7 +2,7 @@
 //!
 //! Each step starts from the state in the two clusters, so an interrupted failback continues when it runs again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -12,17 +12,17 @@ use super::common_prefix::common_prefix;
 use super::diverged::{Diverged, Saved, offsets_of};
 use super::failback_check::{CheckedPrefix, FailbackCheck, Prefix};
 use super::failback_gaps::Gaps;
-use super::manage::{check_settings, expect_cluster, filter_of};
+use super::manage::{check_settings, expect_cluster};
 use super::promotion_check::Verdict;
 use super::readiness::state_of;
 use super::record_check::confirm_prefix;
 use super::requests::reports;
-use super::share_rewind;
+use super::reverse_options::{Reversal, may_lack_old_records};
 use super::verify::report::AclIssue;
 use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
-    describe_one,
+    describe_one, failback_effects, saved_access, share_rewind,
 };
 use crate::admin::cluster::{self, EndpointType};
 use crate::admin::items::{ItemResult, item_error};
@@ -30,8 +30,8 @@ use crate::admin::topics::{self, LATEST, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::env::Env;
 use crate::schema::mirror::{
-    MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, NameFilter, SourceAccess,
-    Switch, TopicState,
+    MirrorChange, MirrorCommandResult, MirrorOptions, MirrorQuery, MirroredTopic, SourceAccess, Switch,
+    TopicState,
 };
 use crate::types::{CollectBTree, ErrorCode, Offset, TopicId};
 
@@ -58,7 +58,7 @@ pub(super) struct Pair<'a> {
     switch: &'a Switch,
 }
 
-type Results = BTreeMap<String, ItemResult<Option<Truncation>>>;
+pub(super) type Results = BTreeMap<String, ItemResult<Option<Truncation>>>;
 
 /// Verifies that `local` may become a copy of `theirs`. `None` if it is one already. `ours` is its own mirroring state.
 pub(super) fn pair<'a>(
@@ -127,48 +127,83 @@ pub async fn failback(
     let ours = describe(client, &MirrorQuery::default()).await?;
     let theirs = failback_candidates(client, other).await?;
     let locals = topics::describe(client, None).await?;
+    if request.topics.is_none() {
+        Box::pin(reject_hidden_topics(client, &theirs, &locals)).await?;
+    }
     let check = FailbackCheck::new(client, other, [ours.scanning_brokers(), theirs.scanning_brokers()]);
     let run = Failback { env, client, other, request, theirs: &theirs, check, checked: Mutex::default() };
     let (mut results, pairs) = run.in_time(Box::pin(run.verify(&locals, &ours, &theirs))).await?;
-    // After a partial failback the original selection would conflict with the remaining topics.
-    let is_whole = request.topics.is_none() && results.values().all(Result::is_ok);
-    let mut options = reverse_options(&theirs, &pairs, is_whole);
-    let access = Box::pin(run.check_access(&pairs, &locals, &mut options)).await;
+    let reversal = Reversal {
+        name: &request.mirror,
+        existing: ours
+            .mirrors
+            .iter()
+            .find(|it| it.mirror.name == request.mirror)
+            .map(|it| &it.mirror.options),
+        theirs: &theirs,
+        copies: theirs.topics().filter(|it| matches!(results.get(&it.name), Some(Ok(_)))).collect(),
+        pending: theirs.topics().filter(|it| matches!(results.get(&it.name), Some(Ok(Some(_))))).collect(),
+        is_whole: request.topics.is_none() && results.values().all(Result::is_ok),
+    };
+    let (mut options, mut warnings, mut access) = (None, Vec::new(), Verdict::default());
+    if !reversal.copies.is_empty() && (reversal.is_whole || !pairs.is_empty()) {
+        let (mut wanted, mut found) = reversal.options().map_err(AdminError::Other)?;
+        warnings.append(&mut found);
+        // Earlier runs with --topics may have left only the selection of new topics to do.
+        if !pairs.is_empty() || reversal.existing != Some(&wanted) {
+            access = Box::pin(run.check_access(&reversal, &locals, &mut wanted)).await;
+            warnings.extend(reversal.prevent_acl_loop(&mut wanted));
+            options = Some(wanted);
+        }
+    }
     let mut verdict = run.verdict(&access);
     let shares = Box::pin(share_rewind::run(client, request, &results, true)).await;
     verdict.obstacles.extend(shares.obstacles);
     if !verdict.obstacles.is_empty() {
+        if pairs.is_empty() {
+            return Err(obstacle(&verdict.obstacles).into());
+        }
         return Ok(stopped(results, verdict));
     }
-    if !pairs.is_empty() {
-        Box::pin(run.prepare_mirror(&ours, source, options)).await?;
+    warnings.extend(Box::pin(failback_effects::held_groups(client, &ours, &locals, &results)).await);
+    if let Some(options) = options {
+        warnings.extend(Box::pin(run.prepare_mirror(&ours, source, options)).await?);
     }
     let mut share_warnings = shares.warnings;
     if !request.dry_run && results.values().any(Result::is_ok) {
         share_warnings = Box::pin(run.reverse(pairs, &mut results)).await?;
     }
+    warnings.extend(failback_effects::replaced_schemas(&results));
     let gap_warnings = run.gaps(&results).warnings();
     let topics =
         results.into_iter().map(|(name, result)| FailbackTopic { name, result, differences: Vec::new() });
     Ok(Switched {
         topics: topics.collect(),
-        warnings: [run.verdict(&access).warnings, share_warnings, gap_warnings].concat(),
+        warnings: [run.verdict(&access).warnings, warnings, share_warnings, gap_warnings].concat(),
     })
 }
 
-/// The options of the mirror that copies `pairs` back.
-fn reverse_options(theirs: &Overview, pairs: &[Pair<'_>], is_whole: bool) -> MirrorOptions {
-    let names: Vec<_> = pairs.iter().map(|it| it.local.name.clone()).collect();
-    let mut options = MirrorOptions { topics: filter_of(&names), ..MirrorOptions::default() };
-    if let [original] = theirs.mirrors.as_slice() {
-        options.groups = original.mirror.options.groups.clone();
-        if is_whole {
-            options.topics = original.mirror.options.topics.clone();
-        }
+/// A listing omits the topics that the user may not describe. They would pass for deleted ones, and stay writable in both clusters.
+async fn reject_hidden_topics(
+    client: &AdminClient,
+    theirs: &Overview,
+    locals: &[Topic],
+) -> Result<(), AdminError> {
+    let is_absent = |name: &&String| locals.binary_search_by(|it| it.name.cmp(name)).is_err();
+    let absent: Vec<_> = theirs.topics().map(|it| &it.name).filter(is_absent).cloned().collect();
+    if absent.is_empty() {
+        return Ok(());
     }
-    // Following the other cluster's log start would delete the records that it never copied.
-    options.keep_deleted = pairs.iter().any(|it| may_lack_old_records(theirs, it.copy));
-    options
+    let mut hidden = topics::describe(client, Some(&absent)).await?;
+    hidden.retain(|it| it.error.as_ref().is_some_and(|it| it.code == ErrorCode::TopicAuthorizationFailed));
+    if hidden.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "A failback of all topics needs Describe on {}. Select the others with --topics",
+        summary(&Vec::from_iter(hidden.into_iter().map(|it| it.name)))
+    );
+    Err(KafkaError::new(ErrorCode::TopicAuthorizationFailed, why).into())
 }
 
 /// Gives each topic that would have changed its own obstacles, or else those of the others.
@@ -204,7 +239,17 @@ pub async fn cancel_failback(
 ) -> Result<MirrorCommandResult, AdminError> {
     let is_fenced = |it: &&TopicView| it.topic.state == TopicState::Fenced;
     let view = describe_one(client, &request.mirror, request.topics.as_deref()).await?;
-    let fenced = view.topics.iter().filter(is_fenced).map(|it| it.topic.id).collect();
+    let fenced: Vec<_> = view.topics.iter().filter(is_fenced).map(|it| it.topic.id).collect();
+    let may_keep_copies = request.topics.is_some()
+        || view.topics.iter().any(|it| !is_fenced(&it) && it.topic.state != TopicState::Stopped);
+    // A mirror that keeps running would let the other cluster control the ACLs of the names that it selects.
+    // Excluding the names instead would remove their copied ACLs, including the denials.
+    if view.mirror.options.copy_acls && may_keep_copies && !fenced.is_empty() {
+        let options = MirrorOptions { copy_acls: false, ..view.mirror.options.clone() };
+        let update = MirrorChange::Update { source: None, options: Some(options) };
+        change(client, &request.mirror, update, request.dry_run).await?;
+        (request.on_progress)("The cancellation turns --acls off. Change ACLs in both clusters");
+    }
     let mut result = change(client, &request.mirror, MirrorChange::Unfence(fenced), request.dry_run).await?;
     for it in view.topics.iter().filter(|it| !is_fenced(it) && it.topic.state != TopicState::Stopped) {
         result
@@ -227,32 +272,6 @@ pub async fn cancel_failback(
         }
     }
     Ok(result)
-}
-
-/// The options of a deleted mirror are unknown. `keep_deleted` may stand for the `start_at` of a mirror before an earlier failback.
-fn may_lack_old_records(theirs: &Overview, copy: &MirroredTopic) -> bool {
-    original_options(theirs, copy).is_none_or(|it| it.start_at.is_some() || it.keep_deleted)
-}
-
-/// The options of the mirror that copied the topic, unless it is deleted.
-fn original_options<'a>(theirs: &'a Overview, copy: &MirroredTopic) -> Option<&'a MirrorOptions> {
-    let mut mirrors = theirs.mirrors.iter().map(|it| &it.mirror);
-    mirrors.find(|it| it.name == copy.mirror && it.created_at <= copy.created_at).map(|it| &it.options)
-}
-
-/// Adds to the selection of an earlier, partial failback, which alone would never find a new topic.
-fn widen(filter: &mut NameFilter, added: NameFilter) {
-    if filter.include.is_empty() {
-        return;
-    }
-    if added.include.is_empty() {
-        filter.include.clear();
-    }
-    for (patterns, added) in [(&mut filter.include, added.include), (&mut filter.exclude, added.exclude)] {
-        patterns.extend(added);
-        patterns.sort();
-        patterns.dedup();
-    }
 }
 
 fn invalid(why: impl Into<String>) -> KafkaError {
@@ -301,19 +320,16 @@ impl Failback<'_> {
     /// these. The new mirror then copies ACLs too.
     async fn check_access(
         &self,
-        pairs: &[Pair<'_>],
+        reversal: &Reversal<'_>,
         locals: &[Topic],
         options: &mut MirrorOptions,
     ) -> Verdict {
-        let Some(first) = pairs.first() else { return Verdict::default() };
-        let mut originals = pairs.iter().filter_map(|it| original_options(self.theirs, it.copy));
-        let copying = originals.find(|it| it.copy_acls);
-        let original = copying.or(original_options(self.theirs, first.copy));
+        let inherits_acls = reversal.inherits_acls();
         let selection = Selection {
-            reversed: pairs.iter().map(|it| it.local.name.as_str()).collect(),
+            reversed: reversal.pending.iter().map(|it| it.name.as_str()).collect(),
             local_topics: locals,
             topics: &options.topics,
-            groups: original.map_or(&options.groups, |it| &it.groups),
+            groups: &options.groups,
         };
         let findings = wider_access(self.client, self.other, selection).await.unwrap_or_else(|error| {
             Some(vec![
@@ -321,10 +337,10 @@ impl Failback<'_> {
                     .about_acls(AclIssue::Unchecked),
             ])
         });
-        options.copy_acls = copying.is_some() && findings.is_some();
+        options.copy_acls |= inherits_acls && findings.is_some();
         let mut findings = findings.unwrap_or_default();
         let accepted = access_check::take_accepted(self.request, &mut findings);
-        let mut verdict = Verdict::new(findings, self.request.accepts_differences || copying.is_none());
+        let mut verdict = Verdict::new(findings, self.request.accepts_differences || !inherits_acls);
         verdict.warnings.extend(accepted);
         verdict
     }
@@ -435,6 +451,7 @@ impl Failback<'_> {
             Box::pin(self.check_prefix(pair, &offsets, &ends)).await?;
         let diverged =
             Box::pin(Diverged::find(client, pair.local, pair.switch, &offsets, &ends, &unmatched)).await?;
+        Box::pin(saved_access::check(client, name, &diverged.saved)).await?;
         outdated.into_iter().for_each(|at| offsets[at] = 0);
         if fenced_ends.is_some() {
             let Verdict { obstacles, .. } = Verdict::new(findings, self.request.accepts_differences);
@@ -449,13 +466,13 @@ impl Failback<'_> {
         Ok(Truncation { offsets, saved: diverged.saved })
     }
 
-    /// Creates or updates the mirror, once a broker has shown that it can copy from the other cluster.
+    /// Creates or updates the mirror, once a broker has shown that it can copy from the other cluster. Returns the warnings.
     async fn prepare_mirror(
         &self,
         ours: &Overview,
         source: &SourceAccess,
         options: MirrorOptions,
-    ) -> Result<(), AdminError> {
+    ) -> Result<Vec<String>, AdminError> {
         let (name, source) = (&self.request.mirror, source.clone());
         let checked = check_settings(self.client, name, Some(&source), &options).await?;
         expect_cluster(&checked, &cluster::describe(self.other, EndpointType::Broker).await?.id)?;
@@ -463,14 +480,19 @@ impl Failback<'_> {
             None => MirrorChange::Create { source, source_cluster_id: checked.cluster_id, options },
             Some(existing) => {
                 expect_cluster(&checked, &existing.mirror.source_cluster_id)?;
-                let mut merged = existing.mirror.options.clone();
-                merged.keep_deleted |= options.keep_deleted;
-                merged.copy_acls |= options.copy_acls;
-                widen(&mut merged.topics, options.topics);
-                MirrorChange::Update { source: Some(source), options: Some(merged) }
+                MirrorChange::Update { source: Some(source), options: Some(options) }
             }
         };
-        self.send(command).await.map(drop)
+        self.send(command).await?;
+        // A topic that the other cluster has copied from this one is the original, and must not be deleted.
+        let copied: BTreeSet<_> = self.theirs.topics().map(|it| &it.name).collect_btree();
+        let conflicts = checked.conflicts.iter().filter(|it| !copied.contains(it)).map(|topic| {
+            format!(
+                "Topic {topic} of the other cluster is not mirrored, because this cluster has a topic of that name. Save its \
+                 records and delete it here, or leave it out with `ottla mirror alter {name} --exclude-topics`"
+            )
+        });
+        Ok(conflicts.chain(checked.warnings).collect())
     }
 
     /// Fences, saves and truncates `pairs`, and waits until each topic without an error is a copy. Returns the warnings about share groups.

@@ -1,5 +1,6 @@
 //! MirrorGroups: a mirror's coordinator reads and writes the groups of this broker. A private RPC between brokers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -12,6 +13,9 @@ use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::replica::{Isolation, OffsetQuery, ReplicaManager};
 use crate::schema::messages::mirror::{MirrorGroupsRequest, MirrorResponse};
 use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex, TopicId};
+
+/// Bounds the memory of a request that names partitions which do not exist.
+const CONCURRENT_SHARDS: usize = 1024;
 
 /// Key 10043.
 #[doc(hidden)]
@@ -35,20 +39,36 @@ impl Api for MirrorGroups {
                 cx.broker.tasks.run_blocking(move || bounds(&replicas, &topics)).await.unwrap_or_default()
             }
             Ok(GroupsCall::Shards { mirror, sender, calls }) => {
-                let calls = calls
-                    .into_iter()
-                    .map(|(shard, call)| call_shard(cx, shard, mirror.clone(), sender, call));
-                join_all(calls).await.into_iter().fold(GroupsResult::default(), GroupsResult::merge)
+                if let Some(shard) = repeated_shard(&calls) {
+                    let why = format!("The request names {CONSUMER_OFFSETS}-{shard} more than once.");
+                    return MirrorResponse::error(ErrorCode::InvalidRequest, &why);
+                }
+                let (mirror, mut calls, mut result) =
+                    (Arc::<str>::from(mirror), calls.into_iter(), GroupsResult::default());
+                // The sender treats a result with an error as incomplete.
+                while calls.len() > 0 && result.error.is_none() {
+                    let mut running = Vec::new();
+                    for (shard, call) in calls.by_ref().take(CONCURRENT_SHARDS) {
+                        running.push(call_shard(cx, shard, Arc::clone(&mirror), sender, call));
+                    }
+                    result = join_all(running).await.into_iter().fold(result, GroupsResult::merge);
+                }
+                result
             }
         };
         MirrorResponse::ok(&result)
     }
 }
 
+fn repeated_shard(calls: &[(PartitionIndex, ShardCall)]) -> Option<PartitionIndex> {
+    let mut seen = BTreeSet::new();
+    calls.iter().map(|it| it.0).find(|shard| !seen.insert(*shard))
+}
+
 async fn call_shard(
     cx: &RequestContext,
     shard: PartitionIndex,
-    name: String,
+    name: Arc<str>,
     sender: NodeId,
     call: ShardCall,
 ) -> GroupsResult {
@@ -71,4 +91,15 @@ fn bounds(replicas: &ReplicaManager, topics: &[TopicId]) -> GroupsResult {
         result.bounds.insert(id, led.collect_btree());
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_shard_is_found() {
+        let repeated = |shards: [PartitionIndex; 3]| repeated_shard(&shards.map(|it| (it, ShardCall::List)));
+        assert_eq!([repeated([-1, 0, 1]), repeated([1, 0, 1])], [None, Some(1)]);
+    }
 }

@@ -87,6 +87,11 @@ fn authorized_command(cx: &RequestContext, request: &AlterMirrorRequest) -> Resu
         _ if is_node => require_cluster(cx, Operation::Alter)?,
         _ => {}
     }
+    if let MirrorChange::Create { options, .. } | MirrorChange::Update { options: Some(options), .. } =
+        &command.change
+    {
+        options.check_filter_size().map_err(invalid_request)?;
+    }
     if let MirrorChange::Truncate(topics) = &command.change {
         let image = cx.broker.image();
         for (version, _) in topics {

@@ -29,6 +29,7 @@ async fn run(cx: &RequestContext, request: &CheckMirrorSourceRequest) -> Result<
     // The client chooses an address that this broker connects to, as it does when it creates a mirror.
     require_cluster(cx, Operation::Alter)?;
     let check: SourceCheck = request.body().map_err(invalid_request)?;
+    check.options.check_filter_size().map_err(invalid_request)?;
     if let Some(source) = &check.source {
         source_config::validate(&source.config)
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;

@@ -8,7 +8,7 @@ use super::cursor::{Cursor, FetchPosition, Fetched, Step};
 use super::led_partition::{LedPartition, LedState, Route};
 use super::limits::CommitWindow;
 use super::mirror_copy::MirrorCopy;
-use super::tombstones::GapCheck;
+use super::tombstones::{GapCheck, RETENTION_MIN_MS, has_gap};
 use crate::replica::{MirrorLogError, Partition};
 use crate::schema::mirror::{Failure, FailureCause, TopicChange};
 use crate::schema_registry::SCHEMAS_TOPIC;
@@ -19,12 +19,16 @@ use crate::wire::batch::batches;
 const PATIENCE_MS: Ms = 2_000;
 /// The same for a source leader whose epoch is below that of the copied records, and which is probably about to be fenced.
 const STALE_LEADER_PATIENCE_MS: Ms = 30_000;
+/// How long the source's own `delete.retention.ms` applies after a lookup. The local topic's settings have followed by then.
+const SOURCE_RETENTION_VALID_MS: Ms = 60_000;
 
-/// An offset that must be read with ListOffsets before the next fetch.
+/// What must be read from the source before the next fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lookup {
     StartTime,
     LogStart,
+    /// The cleanup settings, which the local topic does not follow during a pause or an outage.
+    Cleanup,
 }
 
 /// Why an assignment ends.
@@ -71,6 +75,8 @@ pub(super) struct Assignment {
     /// Connections up to this number were open when the last batch was compared, so they lead to the same process.
     trusted_connections: u64,
     followed_start: Offset,
+    /// The time of [`Lookup::Cleanup`], and the source's `delete.retention.ms` if it compacts the topic.
+    source_retention: Option<(Ms, Option<Ms>)>,
     window: CommitWindow,
     /// Lets the source broker count its assignments.
     _membership: Arc<()>,
@@ -109,6 +115,7 @@ impl Assignment {
             fetches_alone: false,
             trusted_connections: 0,
             followed_start: 0,
+            source_retention: None,
             window: CommitWindow::default(),
             _membership: membership,
         })
@@ -146,6 +153,11 @@ impl Assignment {
 
     pub(super) fn is_compacted(&self) -> bool {
         self.led.partition.settings().log.cleanup.compact
+    }
+
+    /// True if the operator has accepted a gap at the copy's end.
+    pub(super) fn is_gap_accepted(&self) -> bool {
+        self.cursor.next_offset() < self.led.lock().accepted_below()
     }
 
     /// Returns true, and shows an error in the status, if the source keeps returning nothing below its high watermark.
@@ -188,7 +200,10 @@ impl Assignment {
             self.cursor.skip_to(offset);
             return Ok(());
         }
-        let is_accepted = self.cursor.next_offset() < self.led.lock().accepted_below();
+        if self.led.lock().has_continued {
+            self.cursor.mark_used();
+        }
+        let is_accepted = self.is_gap_accepted();
         // If the gap hides an abort marker, the producer's next commit would expose the aborted records.
         let may_hide_marker = is_accepted && self.led.partition.mirror_position()?.has_open_transaction;
         self.cursor.on_source_start(offset, is_accepted && !may_hide_marker).map_err(|mut failure| {
@@ -200,10 +215,40 @@ impl Assignment {
         })
     }
 
+    pub(super) fn on_source_retention(&mut self, retention_ms: Option<Ms>) {
+        (self.lookup, self.source_retention) = (None, Some((self.mirror.copier.now(), retention_ms)));
+    }
+
+    /// True if the response must be fetched again after [`Lookup::Cleanup`].
+    fn needs_source_retention(&self, fetched: &Fetched, now: Ms) -> bool {
+        self.source_retention.is_none()
+            && !self.cursor.is_empty()
+            && self.led.lock().lag_ms(now) > RETENTION_MIN_MS
+            && (fetched.is_end_gap || has_gap(&fetched.records, self.cursor.next_offset()))
+    }
+
+    /// The lowest `delete.retention.ms` that may have applied to the missing records, or `None` if the topic is not compacted.
+    fn delete_retention_ms(&self, overdue_ms: Option<Ms>, now: Ms) -> Option<Ms> {
+        let settings = self.led.partition.settings();
+        let local = settings.log.cleanup.compact.then_some(settings.log.compaction.delete_retention_ms);
+        let source = self.source_retention.filter(|(at, _)| now - at < SOURCE_RETENTION_VALID_MS);
+        [local, source.and_then(|(_, ms)| ms), overdue_ms].into_iter().flatten().min()
+    }
+
     /// Handles the response to a fetch of [`Assignment::wanted`], which is known to come from the pinned source topic.
     pub(super) fn on_fetched(&mut self, fetched: &Fetched) -> Result<(), Interruption> {
         let revoked = || Interruption::from(MirrorLogError::NotLeader);
-        let (now, settings) = (self.mirror.copier.now(), self.led.partition.settings());
+        let now = self.mirror.copier.now();
+        let may_have_lost_epoch = fetched.diverges_at.is_some()
+            && self.is_compacted()
+            && self.claim.leader_epoch > self.cursor.position().last_epoch;
+        if (may_have_lost_epoch && self.cursor.compare_without_epoch(fetched))
+            || self.needs_source_retention(fetched, now)
+        {
+            self.lookup = Some(Lookup::Cleanup);
+            return Ok(());
+        }
+        let has_pending_skip = self.cursor.next_offset() > self.cursor.log_end();
         let (log_end, was_empty) = (self.cursor.next_offset(), self.cursor.is_empty());
         let stored = match self.cursor.on_fetched(fetched, now) {
             Step::Store { skip_to, records } => Some((skip_to, records)),
@@ -222,25 +267,32 @@ impl Assignment {
         state.is_verified = stored.is_some();
         let Some((skip_to, records)) = stored else { return Ok(()) };
         state.accepted_end.get_or_insert(fetched.high_watermark);
+        state.has_continued |= !has_pending_skip;
         if was_empty {
             state.empty_at = now;
         }
         let gaps = GapCheck {
             now,
-            delete_retention_ms: settings.log.compaction.delete_retention_ms,
-            began_at: state.empty_at.max(state.topic.created_at),
-            began_empty: state.began_empty(),
+            delete_retention_ms: self.delete_retention_ms(state.overdue_retention_ms, now).unwrap_or(Ms::MAX),
+            began_at: state.began_at(),
+            is_first_copy: state.is_first_copy(),
             written_after: state.progress.written_after(now),
             log_end,
             accepted_below: state.accepted_below(),
         };
+        let kept = state.overdue_retention_ms.filter(|_| gaps.is_overdue());
+        state.overdue_retention_ms = gaps.overdue_retention_ms().or(kept);
         drop(state);
 
         let end = self.cursor.next_offset();
-        if settings.log.cleanup.compact && gaps.is_overdue() {
+        if gaps.is_overdue() {
             let open =
                 self.led.partition.mirror_open_transactions().iter().map(|it| it.producer_id).collect();
-            gaps.run(&records, end, open).map_err(Interruption::Suspect)?;
+            let retention_ms = gaps.delete_retention_ms;
+            if let Err(failure) = gaps.run(&records, end, open) {
+                self.led.lock().overdue_retention_ms = Some(retention_ms);
+                return Err(Interruption::Suspect(failure));
+            }
         }
         if is_forwarding && let Some(end) = self.last_direct_write(&records) {
             self.led.lock().progress.on_direct_write(end, now);
@@ -249,6 +301,9 @@ impl Assignment {
 
         let mut state = self.state().ok_or_else(revoked)?;
         state.progress.on_copied(end, records.len(), self.cursor.last_timestamp());
+        if self.cursor.backlog() == 0 {
+            state.overdue_retention_ms = None;
+        }
         if !records.is_empty() || self.cursor.backlog() == 0 {
             state.clear_error();
         }

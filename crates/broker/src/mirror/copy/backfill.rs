@@ -97,8 +97,9 @@ async fn take_turn(
         && only.is_compacted()
     {
         let wanted = (only.source.clone(), only.cursor.position());
+        let (last_timestamp, is_accepted) = (only.cursor.last_timestamp(), only.is_gap_accepted());
         if let Some(last) =
-            Box::pin(end_gap::probe(connection, &wanted, first, only.cursor.last_timestamp())).await?
+            Box::pin(end_gap::probe(connection, &wanted, first, last_timestamp, is_accepted)).await?
         {
             *first = last;
         }

@@ -1,4 +1,4 @@
-//! One connection to a source broker, with its Fetch and ListOffsets requests. Every result is from the pinned source topic.
+//! One connection to a source broker, with the copier's requests. Every record and offset is from the pinned source topic.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,14 +12,17 @@ use super::cursor::{FetchPosition, Fetched};
 use super::led_partition::Route;
 use super::limits::{FETCH_BYTES, FETCH_BYTES_MAX, FETCH_BYTES_MIN, Traffic};
 use super::source_broker::SourceBroker;
+use crate::admin::configs::ConfigKind;
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::mirror::source::{in_time, printable};
 use crate::replica::Partition;
+use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{
-    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, TopicName,
+    BrokerId, DescribeConfigsRequest, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest,
+    TopicName,
 };
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, FastMap, Ms, Offset, PartitionIndex};
@@ -319,6 +322,36 @@ impl SourceConnection {
             .iter()
             .map(|it| offsets.get(&it.key).copied().unwrap_or(Err(ErrorCode::UnknownServerError)))
             .collect())
+    }
+
+    /// The `delete.retention.ms` of each partition's topic, in their order. It is `None` unless the topic is compacted.
+    pub(super) async fn delete_retentions(
+        &mut self,
+        partitions: &[SourcePartition],
+    ) -> Result<Vec<Result<Option<Ms>, ErrorCode>>, String> {
+        let (policy_key, retention_key) = ("cleanup.policy", "delete.retention.ms");
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(ConfigKind::Topic as i8)
+            .with_configuration_keys(Some(vec![text(policy_key), text(retention_key)]));
+        let names: BTreeSet<&str> = partitions.iter().map(|it| it.key.0.as_str()).collect_btree();
+        let resources = names.into_iter().map(|name| resource.clone().with_resource_name(text(name)));
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let response = response_to(self.client.call(self.target(), 1..=4, &request)).await?;
+        let retention = |partition: &SourcePartition| {
+            let result =
+                response.results.iter().find(|it| it.resource_name.as_str() == partition.key.0.as_str());
+            let result = result.ok_or(ErrorCode::UnknownServerError)?;
+            if result.error_code != 0 {
+                return Err(ErrorCode::from_answer(result.error_code));
+            }
+            let value =
+                |key: &str| result.configs.iter().find(|it| it.name.as_str() == key)?.value.as_deref();
+            let is_compacted = value(policy_key).is_some_and(|it| it.contains("compact"));
+            Ok(value(retention_key)
+                .and_then(|it| it.parse::<Ms>().ok())
+                .filter(|&ms| is_compacted && ms >= 0))
+        };
+        Ok(partitions.iter().map(retention).collect())
     }
 
     /// Returns the topics that do not have their expected id at this broker. Asking after a response by name rules out that the response

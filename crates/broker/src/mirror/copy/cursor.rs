@@ -114,6 +114,25 @@ impl Cursor {
         self.unused_end = self.log_end;
     }
 
+    /// Undoes [`Cursor::mark_unused`].
+    pub(super) fn mark_used(&mut self) {
+        self.unused_end = 0;
+    }
+
+    /// Returns true if a diverging epoch is no proof, and the last batch is compared instead. A replica that was created after the
+    /// cleaner had removed all batches of the copy's last epoch does not know that epoch.
+    pub(super) fn compare_without_epoch(&mut self, fetched: &Fetched) -> bool {
+        let is_unproven = !fetched.error.is_err()
+            && fetched.diverges_at >= Some(self.next.offset)
+            && self.next.last_epoch >= 0
+            && self.last_batch.is_some();
+        if is_unproven {
+            self.next.last_epoch = -1;
+            self.verify_again();
+        }
+        is_unproven
+    }
+
     pub(super) fn position(&self) -> FetchPosition {
         FetchPosition {
             offset: self.next.offset - Offset::from(self.verification == Verification::Pending),

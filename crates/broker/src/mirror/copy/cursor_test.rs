@@ -170,3 +170,17 @@ fn an_invalid_batch_fails_after_the_batches_before_it() {
         assert_eq!(cause(feed(&mut cursor, 20, &bad)), FailureCause::InvalidBatch);
     }
 }
+
+#[test]
+fn an_epoch_that_the_source_does_not_know_is_judged_by_the_last_batch() {
+    let diverged = |offset| Fetched { diverges_at: Some(offset), ..fetched(20, &[]) };
+    assert!(!verified().compare_without_epoch(&diverged(9)));
+    let comparing = || {
+        let mut cursor = verified();
+        assert!(cursor.compare_without_epoch(&diverged(15)));
+        assert_eq!(cursor.position(), FetchPosition { offset: 9, last_epoch: -1 });
+        cursor
+    };
+    assert_eq!(feed(&mut comparing(), 20, &batch(15..20, "b")), store(None, &batch(15..20, "b")));
+    assert_eq!(cause(feed(&mut comparing(), 20, &batch(8..15, "b"))), FailureCause::SourceTruncated);
+}

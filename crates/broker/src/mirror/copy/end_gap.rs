@@ -7,6 +7,7 @@ use super::connection::{FetchPlan, FetchResult, SourceConnection, SourcePartitio
 use super::cursor::{FetchPosition, Fetched};
 use super::limits::{FETCH_BYTES_MIN, Traffic};
 use crate::types::{Ms, Offset};
+use crate::wire::batch::BatchHeader;
 
 const MAX_TIMESTAMP: Ms = -3;
 /// The first version of ListOffsets with [`MAX_TIMESTAMP`] (KIP-734).
@@ -17,10 +18,13 @@ const LOOKUPS_MAX: usize = 100;
 /// What the source has returned for a partition that seems to end with a gap, in the order of the requests.
 struct Evidence {
     high_watermark: Offset,
-    /// The offset of the record with the largest timestamp, or -1 if the log has no record.
+    /// The offset of the record with the largest timestamp, or -1 if no lookup finds a record. That proves nothing: records may have
+    /// no timestamps, or be above the high watermark.
     newest_record: Offset,
-    /// A fetch at the log start offset has returned records.
+    /// A fetch at the log start offset has returned a batch from before the gap.
     serves_start: bool,
+    /// The operator has accepted a gap, which is the only way past a log without any batch.
+    is_accepted: bool,
 }
 
 impl Evidence {
@@ -29,7 +33,7 @@ impl Evidence {
         is_empty(last)
             && last.high_watermark == self.high_watermark
             && self.newest_record < offset
-            && (self.serves_start || self.newest_record < 0)
+            && (self.serves_start || (self.newest_record < 0 && self.is_accepted))
     }
 }
 
@@ -44,6 +48,7 @@ pub(super) async fn probe(
     wanted: &Wanted,
     first: &Fetched,
     last_timestamp: Option<Ms>,
+    is_accepted: bool,
 ) -> Result<Option<Fetched>, String> {
     let (source, position) = wanted;
     if !is_empty(first) {
@@ -53,8 +58,12 @@ pub(super) async fn probe(
         return Ok(None);
     };
     let start = fetch(connection, source, FetchPosition { offset: first.log_start, last_epoch: -1 }).await?;
-    let serves_start = start.is_some_and(|it| !it.error.is_err() && !it.records.is_empty());
-    let evidence = Evidence { high_watermark: first.high_watermark, newest_record, serves_start };
+    let serves_start = start.is_some_and(|it| {
+        !it.error.is_err()
+            && BatchHeader::new(&it.records).is_some_and(|batch| batch.base_offset() < position.offset)
+    });
+    let evidence =
+        Evidence { high_watermark: first.high_watermark, newest_record, serves_start, is_accepted };
     let last = fetch(connection, source, *position).await?;
     Ok(last.map(|last| Fetched { is_end_gap: evidence.shows_gap(position.offset, &last), ..last }))
 }
@@ -82,7 +91,11 @@ async fn newest_record(
         Ok::<_, String>(found.into_iter().next().and_then(Result::ok))
     };
     if has_max_timestamp {
-        return Ok(find(MAX_TIMESTAMP).await?.map(|(offset, _)| offset));
+        let found = find(MAX_TIMESTAMP).await?.map(|(offset, _)| offset);
+        // The source returns -1 if that record is above the high watermark. The lookups by time still find the records below it.
+        if found.is_none_or(|offset| offset >= 0) {
+            return Ok(found);
+        }
     }
     let (mut newest, mut from) = (-1, 0);
     for _ in 0..LOOKUPS_MAX {
@@ -116,9 +129,11 @@ mod tests {
 
     #[test]
     fn a_gap_needs_all_of_its_evidence() {
-        let proof = Evidence { high_watermark: 20, newest_record: 9, serves_start: true };
+        let proof = Evidence { high_watermark: 20, newest_record: 9, serves_start: true, is_accepted: false };
         assert!(proof.shows_gap(10, &empty()));
-        assert!(Evidence { newest_record: -1, serves_start: false, ..proof }.shows_gap(10, &empty()));
+        let silent = Evidence { newest_record: -1, serves_start: false, ..proof };
+        assert!(!silent.shows_gap(10, &empty()));
+        assert!(Evidence { is_accepted: true, ..silent }.shows_gap(10, &empty()));
         assert!(!Evidence { newest_record: 10, ..proof }.shows_gap(10, &empty()));
         assert!(!Evidence { serves_start: false, ..proof }.shows_gap(10, &empty()));
         for last in [

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::progress::Progress;
+use super::tombstones::RETENTION_MIN_MS;
 use crate::mirror::source::printable;
 use crate::replica::Partition;
 use crate::schema::mirror::{MirroredTopic, PartitionStatus, StepDone, TopicState};
@@ -39,6 +40,10 @@ pub(super) struct LedState {
     pub(super) progress: Progress,
     /// When this leader last saw the copy empty, or 0.
     pub(super) empty_at: Ms,
+    /// This leader has fetched successfully at the end of the log, so a later gap there is a loss even if the log looks unused.
+    pub(super) has_continued: bool,
+    /// A `delete.retention.ms` that the copy's lag exceeds. Raising the setting does not bring removed tombstones back.
+    pub(super) overdue_retention_ms: Option<Ms>,
     /// An accepted gap begins below this offset, which is `None` until the first contact after the acceptance.
     ///
     /// It is not stored. So only the broker that leads when the operator accepts a gap passes it: a later leader cannot tell it from a new one.
@@ -76,9 +81,28 @@ impl LedState {
         self.accepted_end.unwrap_or(Offset::MAX)
     }
 
-    /// True if the copy is known to have begun with an empty log. A failback changes the state after the topic has joined the mirror.
-    pub(super) fn began_empty(&self) -> bool {
-        self.empty_at > 0 || self.topic.changed_at == self.topic.created_at
+    /// No record was copied before this time.
+    pub(super) fn began_at(&self) -> Ms {
+        self.empty_at.max(self.topic.created_at)
+    }
+
+    /// The longest time for which the source may have had the records that the copy lacks.
+    pub(super) fn lag_ms(&self, now: Ms) -> Ms {
+        now - self.began_at().max(self.progress.written_after(now).unwrap_or(0))
+    }
+
+    /// Keeps a `delete.retention.ms` that the lag exceeds, because a higher one may be synced before the next fetch finds the gap.
+    pub(super) fn keep_overdue_retention(&mut self, retention_ms: Ms, now: Ms) {
+        if self.lag_ms(now) > retention_ms.max(RETENTION_MIN_MS) && !self.is_first_copy() {
+            self.overdue_retention_ms = Some(self.overdue_retention_ms.unwrap_or(Ms::MAX).min(retention_ms));
+        }
+    }
+
+    /// True if the copy is known to have begun with an empty log, and has not reached the source's end since.
+    pub(super) fn is_first_copy(&self) -> bool {
+        // A failback changes the state after the topic has joined the mirror.
+        let began_empty = self.empty_at > 0 || self.topic.changed_at == self.topic.created_at;
+        began_empty && self.progress.complete_at() < Some(self.empty_at)
     }
 
     /// Shows `error` in the status, and delays the next attempt.
@@ -104,6 +128,8 @@ impl LedPartition {
             is_verified: false,
             progress: Progress::default(),
             empty_at: 0,
+            has_continued: false,
+            overdue_retention_ms: None,
             accepted_end: Some(0),
             drain_end: None,
             done: None,
@@ -132,10 +158,12 @@ impl LedPartition {
         }
         if state.topic.generation != topic.generation {
             state.accepted_end = if topic.accepts_gap { None } else { Some(0) };
+            state.overdue_retention_ms.take_if(|_| topic.accepts_gap);
         }
         if matches!(topic.state, TopicState::Fenced | TopicState::Truncating) {
             // A failback has another source.
             (state.progress, state.route, state.empty_at) = (Progress::default(), None, 0);
+            (state.has_continued, state.overdue_retention_ms) = (false, None);
         }
         (state.topic, state.leader_epoch) = (Arc::clone(topic), Some(leader_epoch));
     }

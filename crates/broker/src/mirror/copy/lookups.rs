@@ -1,4 +1,5 @@
-//! Sends ListOffsets to one source broker: for where a copy starts, and for the ends that no fetch reports or that a promotion needs.
+//! Asks one source broker where a copy starts, for the cleanup settings at a gap, and for the ends that no fetch reports or that a
+//! promotion needs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,9 +39,43 @@ pub(super) async fn run(broker: Arc<SourceBroker>) {
             .take(STARTS_PER_REQUEST)
             .into_iter()
             .partition(|it| it.lookup == Some(Lookup::StartTime));
+        let (at_gap, by_start): (Vec<_>, Vec<_>) =
+            by_start.into_iter().partition(|it| it.lookup == Some(Lookup::Cleanup));
+        find_retentions(&broker, &mut connection, at_gap).await;
         find_starts(&broker, &mut connection, by_start, None).await;
         find_starts(&broker, &mut connection, by_time, broker.mirror.settings.options.start_at).await;
         find_ends(&broker, &mut connection).await;
+    }
+}
+
+async fn find_retentions(
+    broker: &Arc<SourceBroker>,
+    connection: &mut SourceConnection,
+    assignments: Vec<Assignment>,
+) {
+    if assignments.is_empty() {
+        return;
+    }
+    let partitions: Vec<_> = assignments.iter().map(|it| it.source.clone()).collect();
+    match connection.delete_retentions(&partitions).await {
+        Ok(retentions) => {
+            for (mut assignment, retention) in assignments.into_iter().zip(retentions) {
+                match retention {
+                    Ok(retention_ms) => {
+                        assignment.on_source_retention(retention_ms);
+                        broker.dispatch(assignment, Turn::Next);
+                    }
+                    Err(error) => assignment.interrupt(Interruption::Retry(format!(
+                        "the source returned {} for DescribeConfigs",
+                        error.name()
+                    ))),
+                }
+            }
+        }
+        Err(error) => {
+            connection.close(&error);
+            assignments.into_iter().for_each(|it| it.interrupt(Interruption::Retry(error.clone())));
+        }
     }
 }
 

@@ -50,6 +50,10 @@ impl Progress {
         self.copied_end
     }
 
+    pub(super) fn complete_at(&self) -> Option<Ms> {
+        self.complete_at
+    }
+
     fn lag(&self) -> i64 {
         self.source_end.map_or(0, |end| (end - self.copied_end).max(0))
     }
@@ -103,7 +107,10 @@ impl Progress {
         }
         self.copied_end = end;
         self.copied_bytes += bytes as u64;
-        self.last_timestamp = last_timestamp.or(self.last_timestamp);
+        // A timestamp that was in the future when its batch was copied says nothing about later records, even once it has passed.
+        let is_credible =
+            |at: &Ms| if bytes > 0 { Some(*at) <= self.contact_at } else { self.copied_bytes == 0 };
+        self.last_timestamp = last_timestamp.filter(is_credible).or(self.last_timestamp);
         self.settle();
     }
 
@@ -197,6 +204,17 @@ mod tests {
         }
         assert_eq!(progress.status(99_000).lag_ms, Some(1_000));
         assert_eq!(progress.status(100_000).bytes_per_second, 500);
+    }
+
+    #[test]
+    fn a_timestamp_from_the_future_hides_no_lag() {
+        let mut progress = complete();
+        progress.on_high_watermark(11, false, 2_000);
+        progress.on_copied(11, 50, Some(16_000));
+        progress.on_high_watermark(20, false, 17_000);
+        // A new assignment reports the last batch again.
+        progress.on_copied(11, 0, Some(16_000));
+        assert_eq!(progress.written_after(17_000), Some(2_000));
     }
 
     #[test]

@@ -11,15 +11,28 @@ use crate::types::{FastSet, Ms, Offset, ProducerId};
 use crate::wire::batch::batches;
 
 /// An idle long poll confirms the source's end no more precisely than this.
-const RETENTION_MIN_MS: Ms = 1_000;
+pub(super) const RETENTION_MIN_MS: Ms = 1_000;
+
+/// True if compaction has removed records of the batches that follow `log_end`, or between them.
+pub(super) fn has_gap(records: &[u8], mut log_end: Offset) -> bool {
+    for batch in batches(records).map_while(Result::ok).map(|it| it.header()) {
+        if batch.next_offset() > log_end {
+            if batch.base_offset() > log_end || !has_all_records(batch) {
+                return true;
+            }
+            log_end = batch.next_offset();
+        }
+    }
+    false
+}
 
 pub(super) struct GapCheck {
     pub(super) now: Ms,
     pub(super) delete_retention_ms: Ms,
     /// No record was copied before this time.
     pub(super) began_at: Ms,
-    /// The log was empty at `began_at`. A log that a failback has kept was not.
-    pub(super) began_empty: bool,
+    /// The log was empty at `began_at`, and has not reached the source's end since.
+    pub(super) is_first_copy: bool,
     /// The records from `log_end` on were written after this time.
     pub(super) written_after: Option<Ms>,
     pub(super) log_end: Offset,
@@ -31,6 +44,11 @@ impl GapCheck {
     /// False if no gap can matter, which spares the scan.
     pub(super) fn is_overdue(&self) -> bool {
         self.age() > self.delete_retention_ms
+    }
+
+    /// The retention that still applies if the setting is raised now. A first copy may be saved by raising it.
+    pub(super) fn overdue_retention_ms(&self) -> Option<Ms> {
+        (self.is_overdue() && !self.is_first_copy).then_some(self.delete_retention_ms)
     }
 
     fn age(&self) -> Ms {
@@ -66,7 +84,7 @@ impl GapCheck {
 
     fn check_gap(&self, predates_copy: bool, may_hide_marker: bool) -> Result<(), Failure> {
         // Without its abort marker, a transaction would be committed by the producer's next one. That is never tolerated.
-        let grace_ms = if predates_copy && self.began_empty { FIRST_COPY_MS } else { RETENTION_MIN_MS };
+        let grace_ms = if predates_copy && self.is_first_copy { FIRST_COPY_MS } else { RETENTION_MIN_MS };
         let is_tolerated = self.log_end < self.accepted_below || self.age() <= grace_ms;
         if !self.is_overdue() || (is_tolerated && !may_hide_marker) {
             return Ok(());
@@ -95,7 +113,7 @@ mod tests {
             now: 100_000,
             delete_retention_ms: 5_000,
             began_at: 10_000,
-            began_empty: true,
+            is_first_copy: true,
             written_after: Some(20_000),
             log_end: 5,
             accepted_below: 0,
@@ -130,7 +148,10 @@ mod tests {
         assert!(passes(first(), &batch(9, 2), &[]));
         assert!(!passes(GapCheck { now: 2 * FIRST_COPY_MS, ..first() }, &batch(9, 2), &[]));
         assert!(!passes(first(), &batch(9, 50_000), &[]), "written while this broker was down");
-        assert!(!passes(GapCheck { began_empty: false, ..first() }, &batch(9, 2), &[]), "kept by a failback");
+        assert!(
+            !passes(GapCheck { is_first_copy: false, ..first() }, &batch(9, 2), &[]),
+            "kept by a failback"
+        );
     }
 
     #[test]

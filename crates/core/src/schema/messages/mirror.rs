@@ -7,12 +7,26 @@ use serde::de::DeserializeOwned;
 use crate::schema::mirror::{from_json, to_json};
 use crate::types::ErrorCode;
 
-/// The request guard does not count the memory of the parsed JSON, which is a multiple of its size.
+/// The request guard does not count the memory of the parsed JSON, so each request also has a limit on its values.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 const MESSAGE_BYTES_MAX: usize = 4000;
 
+/// The number of array elements and object members in `json`. An empty array or object counts as one.
+fn count_values(json: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'[' | b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 macro_rules! json_request {
-    ($(#[$meta:meta])* $name:ident, key $key:literal) => {
+    ($(#[$meta:meta])* $name:ident, key $key:literal, values $values_max:literal) => {
         message! {
             $(#[$meta])*
             $name [0] flexible [0+] {
@@ -32,6 +46,9 @@ macro_rules! json_request {
                 if self.json.len() > REQUEST_BYTES_MAX {
                     return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
                 }
+                if count_values(&self.json) > $values_max {
+                    return Err(format!("the request has more than {} JSON values", $values_max));
+                }
                 from_json(&self.json)
             }
         }
@@ -40,22 +57,22 @@ macro_rules! json_request {
 
 json_request! {
     /// Takes a `MirrorCommand` and returns a `MirrorCommandResult`.
-    AlterMirrorRequest, key 10040
+    AlterMirrorRequest, key 10040, values 1_250_000
 }
 
 json_request! {
     /// Takes a `MirrorQuery` and returns a `BrokerMirrorReport`.
-    DescribeMirrorsRequest, key 10041
+    DescribeMirrorsRequest, key 10041, values 500_000
 }
 
 json_request! {
     /// Takes a `SourceCheck` and returns a `SourceCheckResult`.
-    CheckMirrorSourceRequest, key 10042
+    CheckMirrorSourceRequest, key 10042, values 100_000
 }
 
 json_request! {
     /// Passes the source's group offsets to a group coordinator.
-    MirrorGroupsRequest, key 10043
+    MirrorGroupsRequest, key 10043, values 2_500_000
 }
 
 message! {
@@ -74,7 +91,7 @@ wire_message! { request ReadMirrorSourceRequest, key 10044, response MirrorRespo
 
 json_request! {
     /// Takes a list of `GapQuery`, and returns a `GapScan` for each.
-    DescribeLogGapsRequest, key 10045
+    DescribeLogGapsRequest, key 10045, values 500_000
 }
 
 message! {
@@ -104,5 +121,22 @@ impl MirrorResponse {
             code if self.error_message.is_empty() => Err((code, code.name().to_owned())),
             code => Err((code, self.error_message.clone())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::mirror::MirrorQuery;
+
+    #[test]
+    fn the_values_of_a_request_are_counted_before_it_is_parsed() {
+        let parse = |count: usize| {
+            let json = format!(r#"{{"topics":[{}"a"]}}"#, r#""a","#.repeat(count)).into();
+            DescribeMirrorsRequest { json, timeout_ms: 0 }.body::<MirrorQuery>().map(drop)
+        };
+        assert_eq!(parse(200_000), Ok(()));
+        assert_eq!(parse(500_000), Err("the request has more than 500000 JSON values".to_owned()));
+        assert_eq!(count_values(br#"["a,\"[{\\",{"b":1}]"#), 3);
     }
 }

@@ -2,11 +2,15 @@
 
 use regex::{RegexSet, RegexSetBuilder};
 
-use super::NameFilter;
+use super::{MirrorOptions, NameFilter};
 
 const PATTERNS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 256 << 10;
 const COMPILED_BYTES_MAX: usize = 16 << 20;
+/// The parser expands each Unicode class to several kilobytes, before [`COMPILED_BYTES_MAX`] applies.
+const CLASSES_MAX: usize = 2000;
+/// This many `\d` take the memory of one `\w`.
+const DIGIT_CLASSES_PER_CLASS: usize = 10;
 
 /// A pattern selects a topic with this prefix only if it starts with it.
 const RESERVED_PREFIX: &str = "__";
@@ -34,6 +38,38 @@ pub fn is_internal_topic(name: &str) -> bool {
             | "__share_group_state"
             | "__transaction_state"
     )
+}
+
+impl MirrorOptions {
+    /// Rejects the filters of a request that would take too much memory to compile. Stored filters are not checked.
+    #[doc(hidden)]
+    pub fn check_filter_size(&self) -> Result<(), String> {
+        let lists = [&self.topics.include, &self.topics.exclude, &self.groups.include, &self.groups.exclude];
+        let cost = |patterns: &[String]| patterns.iter().map(|it| class_cost(it)).sum::<usize>();
+        if lists.into_iter().any(|it| cost(it) > CLASSES_MAX * DIGIT_CLASSES_PER_CLASS) {
+            return Err(format!(
+                "A filter takes at most {CLASSES_MAX} Unicode classes such as \\w. Use ASCII ranges such as [a-z0-9], without flags."
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The size of the pattern's expanded classes, in units of one `\d`. Case folding can expand any class in brackets.
+fn class_cost(pattern: &str) -> usize {
+    let (mut bytes, has_flags, mut cost) = (pattern.bytes(), !is_plain(pattern), 0);
+    while let Some(byte) = bytes.next() {
+        cost += match byte {
+            b'\\' => match bytes.next() {
+                Some(b'w' | b'W' | b'p' | b'P') => DIGIT_CLASSES_PER_CLASS,
+                Some(b'd' | b'D') => 1,
+                _ => 0,
+            },
+            b'[' if has_flags => DIGIT_CLASSES_PER_CLASS,
+            _ => 0,
+        };
+    }
+    cost
 }
 
 impl NameFilter {
@@ -167,6 +203,17 @@ mod tests {
         assert_eq!(["a", "b1", "b2", "ab1"].map(|name| matcher.matches(name)), [true, true, false, false]);
         assert!(NameFilter::default().compile().unwrap().matches("a"));
         assert!(filter("a)|(b").compile().is_err() && filter("*").compile().is_err());
+    }
+
+    #[test]
+    fn the_classes_of_a_new_filter_are_bounded() {
+        let is_accepted = |pattern: &str, count: usize| {
+            let groups = NameFilter { include: Vec::new(), exclude: vec![pattern.repeat(count)] };
+            MirrorOptions { groups, ..MirrorOptions::default() }.check_filter_size().is_ok()
+        };
+        assert!([r"\w", r"\PL", r"(?i)[\x00-\x{10FFFF}]"].iter().all(|it| !is_accepted(it, 2001)));
+        assert!(is_accepted(r"\w", 2000) && !is_accepted(r"\d", 100_000));
+        assert!(is_accepted(r"orders\.[a-z]+-\d+|", 10_000) && is_accepted(r"\\w", 10_000));
     }
 
     fn matcher(include: &str, exclude: &str) -> NameMatcher {

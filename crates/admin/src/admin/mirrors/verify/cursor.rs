@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::fetcher::{Fetcher, PartitionFetch};
+use super::fetcher::{Fetcher, PartitionFetch, WAIT_MS};
 use super::site::{OffsetQuery, Patience};
 use crate::admin::items::has_code;
 use crate::admin::leaders::check_partition;
@@ -18,7 +19,10 @@ use crate::wire::batch::{Batch, BatchError, BatchHeader};
 use crate::wire::control::ControlType;
 
 /// Most ranges of a quick verification end within their first fetch.
-const FIRST_FETCH_BYTES: usize = 256 << 10;
+pub(super) const FIRST_FETCH_BYTES: usize = 256 << 10;
+const FETCH_BYTES_MIN: usize = 16 << 10;
+/// A relaying broker allows no more.
+const WAIT_MS_MAX: i32 = 5000;
 /// The empty responses to requests for this partition alone, after which the end of a compacted log may count as cleaned.
 const END_GAP_RESPONSES: u32 = 3;
 const THROTTLED_RESPONSES_MAX: u32 = 100;
@@ -62,7 +66,8 @@ pub(super) struct Cursor<'a> {
     is_compacted: bool,
     fetch_bytes: usize,
     unread: Range<Offset>,
-    is_first_fetch: bool,
+    first_fetch_bytes: usize,
+    next_fetch_bytes: usize,
     /// The rest of the last response.
     batches: Bytes,
     /// The aborted transactions of that response that have not begun, the next one last. `None` if it lists none.
@@ -79,6 +84,7 @@ impl<'a> Cursor<'a> {
         fetcher: &'a Fetcher<'a>,
         partition: &'a TopicPartition,
         is_compacted: bool,
+        first_fetch_bytes: usize,
         fetch_bytes: usize,
     ) -> Cursor<'a> {
         Cursor {
@@ -87,7 +93,8 @@ impl<'a> Cursor<'a> {
             is_compacted,
             fetch_bytes,
             unread: 0..0,
-            is_first_fetch: true,
+            first_fetch_bytes,
+            next_fetch_bytes: first_fetch_bytes,
             batches: Bytes::new(),
             upcoming_aborts: None,
             aborting: BTreeSet::new(),
@@ -102,7 +109,7 @@ impl<'a> Cursor<'a> {
         if offsets.start < self.unread.start {
             (self.batches, self.max_timestamp) = (Bytes::new(), -1);
         }
-        (self.unread, self.is_first_fetch) = (offsets, true);
+        (self.unread, self.next_fetch_bytes) = (offsets, self.first_fetch_bytes);
     }
 
     /// The next batch that overlaps the range.
@@ -165,13 +172,14 @@ impl<'a> Cursor<'a> {
 
     /// Gets a response with a batch that ends after the position, or moves the position over the cleaned end of the log.
     async fn fetch(&mut self) -> Result<(), ReadError> {
-        let is_first = std::mem::take(&mut self.is_first_fetch);
         let mut fetch = PartitionFetch {
             partition: self.partition.clone(),
             offset: self.unread.start,
-            bytes: if is_first { FIRST_FETCH_BYTES } else { self.fetch_bytes },
+            bytes: self.next_fetch_bytes,
             read_committed: true,
             is_alone: false,
+            wait_ms: WAIT_MS,
+            misses: 0,
         };
         let (mut patience, mut misses, mut throttled) = (Patience::for_retries(), 0, 0);
         loop {
@@ -195,6 +203,7 @@ impl<'a> Cursor<'a> {
             (self.high_watermark, self.last_stable_offset) =
                 (data.high_watermark, Some(data.last_stable_offset).filter(|it| *it >= 0));
             if has_batch_after(data.records.as_deref().unwrap_or_default(), fetch.offset) {
+                self.fetcher.needed_wait_ms.fetch_max(fetch.wait_ms, Ordering::Relaxed);
                 self.accept(data, fetch.read_committed);
                 return Ok(());
             }
@@ -205,19 +214,26 @@ impl<'a> Cursor<'a> {
             if fetch.is_alone {
                 if misses >= END_GAP_RESPONSES
                     && self.is_compacted
-                    && self.confirms_end_gap(visible_end).await?
+                    && self.confirms_end_gap(&fetch, visible_end).await?
                 {
                     self.unread.start = visible_end.min(self.unread.end).max(fetch.offset);
                     return Ok(());
                 }
-                let why = format!("The leader returns no records at offset {}", fetch.offset);
-                patience.retry(KafkaError::new(ErrorCode::OffsetNotAvailable, why).into()).await?;
+                // The time in the queue must not cost a partition the responses that show a cleaned end.
+                if misses == fetch.misses || misses >= END_GAP_RESPONSES {
+                    let why = format!("The leader returns no records at offset {}", fetch.offset);
+                    patience.retry(KafkaError::new(ErrorCode::OffsetNotAvailable, why).into()).await?;
+                }
             }
             // The batch may exceed the size of the fetch. Only the first partition of a request gets it nevertheless.
             let wanted =
                 BatchHeader::new(&records).and_then(|it| it.total_bytes()).unwrap_or(0).max(self.fetch_bytes);
             fetch.is_alone |= wanted <= fetch.bytes;
-            fetch.bytes = wanted;
+            (fetch.bytes, fetch.misses) = (wanted, misses);
+            if fetch.is_alone && fetch.offset < visible_end {
+                fetch.wait_ms =
+                    wait_ms_after(misses).max(self.fetcher.needed_wait_ms.load(Ordering::Relaxed));
+            }
         }
     }
 
@@ -237,8 +253,8 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// True if the time index has no record from the position to `end`, and the leader does return the log's first record.
-    async fn confirms_end_gap(&self, end: Offset) -> Result<bool, AdminError> {
+    /// True if the time index has no record from the position to `end`, and the leader does return the log's first batch.
+    async fn confirms_end_gap(&self, missed: &PartitionFetch, end: Offset) -> Result<bool, AdminError> {
         let site = self.fetcher.site;
         let first = site.offset(self.partition, OffsetQuery::Time(0)).await?;
         let later =
@@ -248,11 +264,11 @@ impl<'a> Cursor<'a> {
         if [first, later, newest].iter().any(|it| (self.unread.start..end).contains(it)) {
             return Ok(false);
         }
-        let partition = self.partition.clone();
-        let control =
-            PartitionFetch { partition, offset: first, bytes: 1, read_committed: false, is_alone: true };
-        Ok(first < 0
-            || self.fetcher.fetch(control).await?.records.is_some_and(|it| has_batch_after(&it, first)))
+        let offset =
+            if first < 0 { site.offset(self.partition, OffsetQuery::LogStart).await? } else { first };
+        let control = PartitionFetch { offset, bytes: 1, read_committed: false, ..missed.clone() };
+        let records = self.fetcher.fetch(control).await?.records.unwrap_or_default();
+        Ok(supports_gap(&records, first, &(self.unread.start..end)))
     }
 
     fn accept(&mut self, data: PartitionData, read_committed: bool) {
@@ -262,7 +278,30 @@ impl<'a> Cursor<'a> {
         self.upcoming_aborts = read_committed.then_some(aborted);
         self.aborting.clear();
         self.batches = data.records.unwrap_or_default();
+        self.next_fetch_bytes = fetch_bytes_for(self.batches.len()).min(self.fetch_bytes);
     }
+}
+
+/// The size of a fetch that follows a response of `bytes`. A response ends with its segment, and small fetches share a request.
+pub(super) fn fetch_bytes_for(bytes: usize) -> usize {
+    bytes.saturating_mul(4).max(FETCH_BYTES_MIN)
+}
+
+/// Before KAFKA-15776, a read from remote storage expires after the request's wait. A cleaned end needs no longer wait.
+fn wait_ms_after(misses: u32) -> i32 {
+    let raises = misses.saturating_sub(END_GAP_RESPONSES - 1);
+    WAIT_MS.saturating_mul(4_i32.saturating_pow(raises)).min(WAIT_MS_MAX)
+}
+
+/// True if `records`, fetched at the beginning of the log, show that the leader serves batches and that its time index covers them.
+/// `first` is the first offset in that index. It is -1 for an empty log, but also for records without a timestamp.
+fn supports_gap(records: &[u8], first: Offset, gap: &Range<Offset>) -> bool {
+    Batch::first_of(records).is_ok_and(|batch| {
+        let header = batch.header();
+        let has_data = header.records_count() > 0 && !header.is_control();
+        let is_outside = header.next_offset() <= gap.start || header.base_offset() >= gap.end;
+        is_outside && if first < 0 { !has_data } else { header.next_offset() > first }
+    })
 }
 
 /// An invalid batch counts, so that the reader reports it.
@@ -271,4 +310,30 @@ fn has_batch_after(records: &[u8], offset: Offset) -> bool {
         Ok(batch) => batch.header().next_offset() > offset,
         Err(error) => !matches!(error, BatchError::Truncated { .. }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::records::BatchBuilder;
+
+    #[test]
+    fn an_empty_time_index_does_not_show_a_cleaned_end() {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(0, Some(b"key".as_slice()), Some(b"value".as_slice()));
+        let batch = builder.finish();
+        assert!(supports_gap(&batch, 0, &(1..20)));
+        assert!(!supports_gap(&[], -1, &(0..20)) && !supports_gap(&[], 0, &(1..20)));
+        assert!(!supports_gap(&batch, -1, &(1..20)) && !supports_gap(&batch, 0, &(0..20)));
+    }
+
+    #[test]
+    fn the_wait_grows_after_empty_responses() {
+        assert_eq!([0, 2, 3, 4, 5, u32::MAX].map(wait_ms_after), [100, 100, 400, 1600, 5000, 5000]);
+    }
+
+    #[test]
+    fn a_fetch_is_sized_by_the_previous_response() {
+        assert_eq!([70, 256 << 10].map(fetch_bytes_for), [16 << 10, 1 << 20]);
+    }
 }

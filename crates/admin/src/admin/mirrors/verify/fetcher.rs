@@ -1,8 +1,9 @@
 //! Combines the fetches of the partitions that are being compared into one request for each leader, and throttles them.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ const REQUEST_BYTES_MIN: usize = 64 << 10;
 /// A request that takes longer halves the size of the next ones, which would otherwise time out on a slow link.
 const SLOW_REQUEST: Duration = Duration::from_secs(4);
 /// Only a partition that returns nothing makes the leader wait.
-const WAIT_MS: i32 = 100;
+pub(super) const WAIT_MS: i32 = 100;
 const THROTTLE_MS_MAX: i32 = 60_000;
 /// After this long without any response, a partition does not wait for the cluster again.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
@@ -39,6 +40,9 @@ pub(super) struct PartitionFetch {
     pub(super) read_committed: bool,
     /// No other partition shares the request, so none can use up its size limit.
     pub(super) is_alone: bool,
+    pub(super) wait_ms: i32,
+    /// The empty responses so far. A fetch with more goes first, so that one partition finds the wait that the others need too.
+    pub(super) misses: u32,
 }
 
 type Reply = oneshot::Sender<Result<PartitionData, AdminError>>;
@@ -53,6 +57,8 @@ pub(super) struct Fetcher<'a> {
     resume_at: Mutex<Instant>,
     failing_since: Mutex<Option<Instant>>,
     pub(super) fetched_bytes: AtomicU64,
+    /// The longest wait that a partition has needed to get its records.
+    pub(super) needed_wait_ms: AtomicI32,
 }
 
 impl<'a> Fetcher<'a> {
@@ -66,6 +72,7 @@ impl<'a> Fetcher<'a> {
             resume_at: Mutex::new(Instant::now()),
             failing_since: Mutex::default(),
             fetched_bytes: AtomicU64::new(0),
+            needed_wait_ms: AtomicI32::new(WAIT_MS),
         }
     }
 
@@ -110,6 +117,7 @@ impl<'a> Fetcher<'a> {
     fn next_requests(&self, busy: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Vec<(PartitionFetch, Reply)>> {
         let (mut requests, mut queue, limit) =
             (BTreeMap::<_, Vec<_>>::new(), self.queue.lock(), self.size_limit());
+        queue.sort_by_key(|it| Reverse(it.0.misses));
         for (mut fetch, reply) in std::mem::take(&mut *queue) {
             fetch.bytes = fetch.bytes.min(limit);
             let leader = self.site.leader(&fetch.partition);
@@ -195,7 +203,7 @@ fn request(fetches: &[(PartitionFetch, Reply)]) -> FetchRequest {
         by_topic(items).map(|(name, items)| FetchTopic::default().with_topic(name).with_partitions(items));
     let first = &fetches[0].0;
     FetchRequest::default()
-        .with_max_wait_ms(WAIT_MS)
+        .with_max_wait_ms(first.wait_ms)
         .with_min_bytes(1)
         .with_max_bytes(REQUEST_BYTES_MAX as i32)
         .with_isolation_level(first.read_committed.into())

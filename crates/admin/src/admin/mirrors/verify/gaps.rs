@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use futures_util::future::join_all;
 
-use super::records::LogPair;
+use super::records::{LogPair, Parts};
 use super::report::{Finding, FindingKind};
 use super::site::{OffsetQuery, Patience, Site};
 use crate::admin::items::has_code;
@@ -103,7 +103,11 @@ pub(in crate::admin::mirrors) async fn select_parts(
             scan.add(pair.offsets.start..last.end);
         }
         scan.add((pair.offsets.end - 1).max(pair.offsets.start)..pair.offsets.end);
-        pair.parts = (scan.bytes >= SMALL_LOG_BYTES).then_some(scan.parts);
+        pair.parts = Some(if scan.bytes < SMALL_LOG_BYTES {
+            Parts::SmallLog { bytes: scan.bytes as usize }
+        } else {
+            Parts::Ranges(scan.parts)
+        });
     }
     unchecked
 }

@@ -12,7 +12,7 @@ use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::cursor::{Cursor, Outcome, ReadError, StoredBatch};
+use super::cursor::{Cursor, FIRST_FETCH_BYTES, Outcome, ReadError, StoredBatch, fetch_bytes_for};
 use super::fetcher::Fetcher;
 use super::keys::{KeyedRecord, UnmatchedKeys};
 use super::report::{FindingKind, Progress};
@@ -23,6 +23,8 @@ use crate::types::{Offset, ProducerId, TopicPartition};
 use crate::wire::batch::BatchHeader;
 
 const CONCURRENT_PARTITIONS: usize = 64;
+/// This many small logs take the place and the buffer of one partition.
+const SMALL_LOGS_PER_PARTITION: usize = 4;
 /// The partitions that are being compared share this, in each cluster.
 const BUFFER_BYTES: usize = 64 << 20;
 const FETCH_BYTES_MAX: usize = 8 << 20;
@@ -44,10 +46,25 @@ pub(in crate::admin::mirrors) struct LogPair {
     pub(in crate::admin::mirrors) copy: Range<Offset>,
     /// The offsets that must be equal. They are in the source's log, and may begin before the copy's.
     pub(in crate::admin::mirrors) offsets: Range<Offset>,
-    /// The ordered parts of `offsets` that a quick verification compares.
-    pub(in crate::admin::mirrors) parts: Option<Vec<Range<Offset>>>,
+    /// Set for a quick verification.
+    pub(in crate::admin::mirrors) parts: Option<Parts>,
     /// Set for a failback, after which the copy decides all outcomes: the first offset of each transaction that its failover aborted.
     pub(in crate::admin::mirrors) aborted_by_failover: Option<BTreeMap<ProducerId, Offset>>,
+}
+
+/// What a quick verification compares.
+pub(in crate::admin::mirrors) enum Parts {
+    /// All offsets of a log whose copy has this size.
+    SmallLog { bytes: usize },
+    /// In the order of their offsets.
+    Ranges(Vec<Range<Offset>>),
+}
+
+impl LogPair {
+    /// Its share of the comparisons that run at once.
+    fn weight(&self) -> usize {
+        if matches!(self.parts, Some(Parts::SmallLog { .. })) { 1 } else { SMALL_LOGS_PER_PARTITION }
+    }
 }
 
 #[derive(Default)]
@@ -89,13 +106,16 @@ pub(in crate::admin::mirrors) async fn compare(
     pairs.iter().for_each(|it| progress.expect(it.offsets.end - it.offsets.start));
     let mut results: Vec<_> = pairs.iter().map(|_| Compared::default()).collect();
     let comparing = async {
-        let (mut waiting, mut running) = (pairs.iter().enumerate(), FuturesUnordered::new());
+        let (mut waiting, mut running) = (pairs.iter().enumerate().peekable(), FuturesUnordered::new());
+        let mut free = CONCURRENT_PARTITIONS * SMALL_LOGS_PER_PARTITION;
         loop {
-            for (at, pair) in waiting.by_ref().take(CONCURRENT_PARTITIONS - running.len()) {
+            while let Some((at, pair)) = waiting.next_if(|it| it.1.weight() <= free) {
+                free -= pair.weight();
                 running.push(Box::pin(Comparison::new(&shared, pair).run(at)));
             }
             let Some((at, compared)) = running.next().await else { return };
             results[at] = compared;
+            free += pairs[at].weight();
         }
     };
     tokio::select! {
@@ -143,13 +163,22 @@ impl<'a> Comparison<'a> {
 
     fn cursor(&self, side: usize) -> Cursor<'a> {
         let (shared, pair) = (self.shared, self.pair);
-        Cursor::new(&shared.fetchers[side], &pair.partition, pair.is_compacted, shared.fetch_bytes)
+        let first_bytes = match pair.parts {
+            Some(Parts::SmallLog { bytes }) => fetch_bytes_for(bytes),
+            _ => FIRST_FETCH_BYTES,
+        };
+        let bytes = shared.fetch_bytes / SMALL_LOGS_PER_PARTITION * pair.weight();
+        Cursor::new(&shared.fetchers[side], &pair.partition, pair.is_compacted, first_bytes, bytes)
     }
 
     async fn run(mut self, at: usize) -> (usize, Compared) {
         let (pair, whole) = (self.pair, std::slice::from_ref(&self.pair.offsets));
-        let mut outcome = self.compare_ranges(pair.parts.as_deref().unwrap_or(whole)).await;
-        if outcome.is_ok() && self.lacks_marker && pair.parts.is_some() {
+        let parts = match &pair.parts {
+            Some(Parts::Ranges(ranges)) => Some(ranges.as_slice()),
+            _ => None,
+        };
+        let mut outcome = self.compare_ranges(parts.unwrap_or(whole)).await;
+        if outcome.is_ok() && self.lacks_marker && parts.is_some() {
             self.result.differences.clear();
             outcome = self.compare_ranges(whole).await;
         }

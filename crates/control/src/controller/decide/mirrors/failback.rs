@@ -1,5 +1,7 @@
 //! Turns local topics into copies. Each step starts a new leader epoch, in which followers check their logs against the leader's.
 
+use std::collections::BTreeSet;
+
 use super::batch::Batch;
 use super::epochs;
 use super::lifecycle::set_new_topics;
@@ -49,6 +51,13 @@ pub(super) fn unfence(batch: &mut Batch<'_>, mirror: &Mirror, topics: &[TopicId]
             }
             Some(entry) => Err(wrong_state(&entry)),
         });
+    }
+    // A mirror without a copy must not keep creating topics, or copying the ACLs of topics that are writable again.
+    let is_left = |it: &MirroredTopic| it.mirror == mirror.name && it.state != Stopped;
+    let (image, cancelled) = (batch.before.image, BTreeSet::from_iter(topics));
+    let left: Vec<_> = image.mirror_entries().filter(|it| is_left(it)).collect();
+    if !left.is_empty() && left.iter().all(|it| it.state == Fenced && cancelled.contains(&it.id)) {
+        batch.push(set_new_topics(image, mirror, None));
     }
 }
 

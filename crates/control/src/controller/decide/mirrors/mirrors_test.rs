@@ -224,6 +224,7 @@ fn a_truncation_applies_only_to_the_fence_that_it_was_computed_for() {
     assert!(cluster.image.mirror_selects("m", "next"));
     let stale = truncation(&cluster);
     cluster.settle(MirrorChange::Unfence(vec![id]));
+    assert!(!cluster.image.mirror_selects("m", "next"), "a cancellation stops a mirror without copies");
     cluster.settle(MirrorChange::Fence(vec![(id, TopicId::NIL)]));
     assert_eq!(cluster.settle(stale).rejected.len(), 1);
     cluster.settle(truncation(&cluster));
