@@ -11,8 +11,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use super::framing::{self, Framed, SchemaRef};
 use super::json_text::{Json, check_syntax};
 use super::{
-    Budget, CompatibilityPolicy, PayloadError, PrintStyle, ReferencedSchema, Schema, SchemaError,
-    SchemaSource, SchemaType,
+    Budget, CompatibilityPolicy, Normalization, PayloadError, PrintStyle, ReferencedSchema, Schema,
+    SchemaError, SchemaSource, SchemaType, Search,
 };
 
 const SEPARATOR: &[u8] = b"\n--\n";
@@ -77,6 +77,7 @@ impl Input<'_> {
     fn check(&self) {
         let Ok(schema) = self.parse(self.text, false) else { return self.check_stored() };
         self.check_printing(&*schema);
+        compute_keys(&*schema);
         self.compare_with_other(&*schema);
         for (message, payload) in self.payloads(&*schema) {
             self.check_payload(&*schema, &message, &payload);
@@ -89,6 +90,7 @@ impl Input<'_> {
         for style in [PrintStyle::Normalized, PrintStyle::Serialized, PrintStyle::Resolved] {
             schema.print(style);
         }
+        compute_keys(&*schema);
         self.compare_with_other(&*schema);
         for (message, payload) in self.payloads(&*schema) {
             let _ = schema.validate(&message, &payload, &mut budget());
@@ -183,6 +185,12 @@ impl Input<'_> {
                 assert!(is_known_gap(schema, &error), "decoded JSON does not encode: {error}\n{json}")
             }
         }
+    }
+}
+
+fn compute_keys(schema: &dyn Schema) {
+    for normalization in [Normalization::Off, Normalization::Requested] {
+        schema.search_keys(Search { normalization, is_lookup: true }).for_each(drop);
     }
 }
 

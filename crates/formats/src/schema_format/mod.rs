@@ -11,11 +11,15 @@ pub mod json_text;
 pub mod limits;
 mod protobuf;
 mod schema;
+mod search;
+#[cfg(test)]
+mod search_test;
 
 use std::sync::Arc;
 
 pub use limits::Budget;
 pub use schema::*;
+pub use search::{KeyLevel, Normalization, Origin, Search, SearchKey};
 
 pub fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
     let referenced_bytes = source.references.iter().map(|it| it.text.len()).sum();

@@ -1,10 +1,12 @@
 //! What the registry, the broker and the tools need of a parsed schema, whatever its format.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use super::limits::Budget;
+use super::search::{self, KeyLevel, Normalization, Search, SearchKey};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SchemaType {
@@ -107,6 +109,28 @@ pub trait Schema: Any + Send + Sync {
     fn schema_type(&self) -> SchemaType;
 
     fn print(&self, style: PrintStyle) -> String;
+
+    /// The text that a new version stores.
+    fn stored_text(&self, normalization: Normalization) -> String {
+        let is_plain = normalization == Normalization::Off;
+        self.print(if is_plain { PrintStyle::Canonical } else { PrintStyle::Normalized })
+    }
+
+    /// The text that an earlier ottla stored for the same request, if it differs and records mean the same under both.
+    fn earlier_text(&self, _normalization: Normalization) -> Option<String> {
+        None
+    }
+
+    /// What a request with this schema searches for, best match first. Each key is computed when it is taken.
+    fn search_keys(&self, search: Search) -> Box<dyn Iterator<Item = SearchKey> + '_> {
+        search::symmetric_keys(self, search)
+    }
+
+    /// The key of this schema as a stored version, if the format has that level. [`KeyLevel::Text`] needs no parsed schema.
+    fn key(&self, level: KeyLevel) -> Option<String>;
+
+    /// The names that `confluent:reserved` applies to.
+    fn top_level_fields(&self) -> BTreeSet<String>;
 
     /// An estimate of the heap memory that this holds, for caches.
     fn memory_bytes(&self) -> usize;

@@ -28,6 +28,7 @@ mod support_test;
 mod validate;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::limits::Budget;
@@ -35,7 +36,8 @@ use super::schema::{
     CompatibilityPolicy, Incompatibility, PayloadError, PrintStyle, Schema, SchemaError, SchemaSource,
     SchemaType,
 };
-use model::{AvroSchema, Node};
+use super::search::KeyLevel;
+use model::{AvroSchema, Kind, Node};
 
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
     Ok(Arc::new(parser::parse(source)?))
@@ -48,6 +50,21 @@ impl Schema for AvroSchema {
 
     fn print(&self, style: PrintStyle) -> String {
         print::schema(self, style)
+    }
+
+    fn key(&self, level: KeyLevel) -> Option<String> {
+        match level {
+            KeyLevel::Spelling => Some(self.print(PrintStyle::Canonical)),
+            KeyLevel::Meaning => Some(print::meaning(self)),
+            KeyLevel::Text | KeyLevel::Normalized | KeyLevel::Unmarked => None,
+        }
+    }
+
+    fn top_level_fields(&self) -> BTreeSet<String> {
+        match &self.nodes[self.root].kind {
+            Kind::Record { fields, .. } => fields.iter().map(|it| it.name.clone()).collect(),
+            _ => BTreeSet::new(),
+        }
     }
 
     fn memory_bytes(&self) -> usize {

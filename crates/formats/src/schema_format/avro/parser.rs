@@ -255,7 +255,12 @@ impl Parser {
         reserved: &[&str],
         namespace: Option<&str>,
     ) -> ParseResult<Attributes> {
-        let mut aliases = if json.get("aliases").is_some() { strings(json, "aliases")? } else { Vec::new() };
+        let mut aliases = match json.get("aliases").map(|_| strings(json, "aliases")) {
+            Some(Ok(aliases)) => aliases,
+            // Karapace's parser does not check aliases.
+            Some(Err(error)) if self.is_strict => return Err(error),
+            _ => Vec::new(),
+        };
         for alias in &mut aliases {
             match namespace {
                 Some(namespace) => *alias = self.full_name(alias, namespace)?,

@@ -11,11 +11,21 @@ use crate::schema_format::schema::PrintStyle;
 
 pub(super) fn schema(schema: &AvroSchema, style: PrintStyle) -> String {
     let first = if style == PrintStyle::Resolved { 0 } else { schema.first_own };
+    print_from(schema, first, style == PrintStyle::Normalized)
+}
+
+/// The normal form with all references inlined, as a serializer sends the schema of a generated class.
+pub(super) fn meaning(schema: &AvroSchema) -> String {
+    print_from(schema, 0, true)
+}
+
+/// The named types before `first` stay names.
+fn print_from(schema: &AvroSchema, first: NodeId, is_normalized: bool) -> String {
     let printer = Printer {
         nodes: &schema.nodes,
         to_define: (first..schema.nodes.len()).collect(),
         full_names: schema.nodes.iter().map(Node::tag).collect(),
-        is_normalized: style == PrintStyle::Normalized,
+        is_normalized,
         ..Printer::default()
     };
     printer.print(schema.root)

@@ -23,6 +23,7 @@ mod validate_test;
 mod value;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use self::graph::Graph;
@@ -30,7 +31,7 @@ use self::value::Value;
 use super::json_text::{Json, Tokens, check_syntax};
 use super::limits::{DECODED_BYTES_MAX, PAYLOAD_DEPTH_MAX};
 use super::{
-    Budget, CompatibilityPolicy, Incompatibility, PayloadError, PrintStyle, Schema, SchemaError,
+    Budget, CompatibilityPolicy, Incompatibility, KeyLevel, PayloadError, PrintStyle, Schema, SchemaError,
     SchemaSource, SchemaType,
 };
 
@@ -59,6 +60,26 @@ impl Schema for JsonSchema {
             return json.to_string();
         }
         self.canonical.clone()
+    }
+
+    fn key(&self, level: KeyLevel) -> Option<String> {
+        match level {
+            KeyLevel::Spelling => Some(self.canonical.clone()),
+            KeyLevel::Meaning => {
+                let mut json = Json::parse(&self.canonical).ok()?;
+                json.sort_keys();
+                respell_fractions(&mut json);
+                Some(json.to_string())
+            }
+            KeyLevel::Text | KeyLevel::Normalized | KeyLevel::Unmarked => None,
+        }
+    }
+
+    fn top_level_fields(&self) -> BTreeSet<String> {
+        match Json::parse(&self.canonical).ok().as_ref().and_then(|it| it.get("properties")) {
+            Some(Json::Object(members)) => members.iter().map(|it| it.0.clone()).collect(),
+            _ => BTreeSet::new(),
+        }
     }
 
     fn memory_bytes(&self) -> usize {
@@ -100,6 +121,20 @@ impl Schema for JsonSchema {
         let json = json.trim_start_matches('\u{feff}');
         self.validate(message, json.as_bytes(), budget)?;
         Ok(Tokens::new(json).collect::<String>().into_bytes())
+    }
+}
+
+/// Karapace stores `1e3` as `1000.0`.
+fn respell_fractions(json: &mut Json) {
+    match json {
+        Json::Number(text) if text.contains(['.', 'e', 'E']) => {
+            if let Some(value) = text.parse::<f64>().ok().filter(|it| it.is_finite()) {
+                *text = format!("{value:?}").into();
+            }
+        }
+        Json::Array(items) => items.iter_mut().for_each(respell_fractions),
+        Json::Object(members) => members.iter_mut().for_each(|it| respell_fractions(&mut it.1)),
+        _ => {}
     }
 }
 

@@ -55,6 +55,11 @@ pub(super) const FILES: &[(&str, &str)] = &[
     ("google/type/timeofday", "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }"),
 ];
 
+pub(super) fn names() -> Vec<String> {
+    let declared = FILES.iter().map(|it| format!("{}.proto", it.0));
+    DescriptorPool::global().files().map(|it| it.name().to_owned()).chain(declared).collect()
+}
+
 pub(super) fn file(name: &str) -> Option<FileDescriptorProto> {
     if let Some(file) = DescriptorPool::global().get_file_by_name(name) {
         return Some(FileDescriptorProto { source_code_info: None, ..file.file_descriptor_proto().clone() });

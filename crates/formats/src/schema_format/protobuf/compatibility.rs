@@ -1,17 +1,20 @@
-//! Whether a reader's schema can read a writer's data. Messages match by name, and fields by number.
+//! Whether a reader's schema can read a writer's data. Messages match by name without the package, and fields by number.
 //!
 //! The rules apply to the text: the entry type of a map and the oneof of a proto3 `optional` field do not count.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use prost_reflect::{
     Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax,
 };
 
+use super::index::PLACEHOLDER_SUFFIX;
 use crate::schema_format::limits::INCOMPATIBILITIES_MAX;
 use crate::schema_format::{Budget, Incompatibility, SchemaError};
 
 const STEPS_PER_DECLARATION: u64 = 60;
+/// Messages of different packages can form many more pairs than there are messages, and each pair takes memory.
+const STEPS_PER_MOVED_MESSAGE: u64 = 4_000;
 
 pub(super) fn compare(
     reader: &FileDescriptor,
@@ -23,29 +26,17 @@ pub(super) fn compare(
         comparison.changed("PACKAGE_CHANGED", "The package", reader.package_name(), writer.package_name());
         return Ok(comparison.found);
     }
-    writer.messages().for_each(|it| comparison.enqueue(it));
-    while let Some(written) = comparison.pending.pop_front()
+    comparison.declared(reader, writer.messages());
+    while let Some((read, written)) = comparison.pending.pop_front()
         && !comparison.is_full()
     {
-        // An index path cannot name a message that has moved to an import.
-        let is_own = written.parent_file() == *writer;
-        let read = reader.parent_pool().get_message_by_name(written.full_name());
-        let Some(read) = read.filter(|it| !is_own || it.parent_file() == *reader) else {
-            comparison.report(
-                "MESSAGE_REMOVED",
-                format!(
-                    "The reader's schema lacks the message '{}' of the writer's schema",
-                    written.full_name()
-                ),
-            );
-            continue;
-        };
         budget.spend(STEPS_PER_DECLARATION * (2 + read.fields().len() + written.fields().len()) as u64)?;
         comparison.fields(&read, &written);
         comparison.oneofs(&read, &written);
-        if is_own {
-            written.child_messages().filter(|it| !it.is_map_entry()).for_each(|it| comparison.enqueue(it));
+        if written.parent_file() == *writer && read.full_name() == written.full_name() {
+            comparison.declared(reader, written.child_messages());
         }
+        budget.spend(STEPS_PER_MOVED_MESSAGE * std::mem::take(&mut comparison.moved))?;
     }
     Ok(comparison.found)
 }
@@ -53,15 +44,35 @@ pub(super) fn compare(
 #[derive(Default)]
 struct Comparison {
     found: Vec<Incompatibility>,
-    /// The writer's own messages, and the imported ones that both schemas use. A queue keeps long chains off the stack.
-    pending: VecDeque<MessageDescriptor>,
-    seen: BTreeSet<String>,
+    /// The reader's and the writer's message, for the writer's own messages and the imported ones that both schemas use.
+    /// A queue keeps long chains off the stack.
+    pending: VecDeque<(MessageDescriptor, MessageDescriptor)>,
+    seen: BTreeSet<(String, String)>,
+    /// The pairs from different packages that have not been paid for.
+    moved: u64,
 }
 
 impl Comparison {
-    fn enqueue(&mut self, written: MessageDescriptor) {
-        if self.seen.insert(written.full_name().to_owned()) {
-            self.pending.push_back(written);
+    fn enqueue(&mut self, read: MessageDescriptor, written: MessageDescriptor) {
+        if self.seen.insert((read.full_name().to_owned(), written.full_name().to_owned())) {
+            self.moved += u64::from(read.full_name() != written.full_name());
+            self.pending.push_back((read, written));
+        }
+    }
+
+    /// Finds the writer's own messages in the reader's file. An index path cannot name a message that has moved to an import.
+    fn declared(&mut self, reader: &FileDescriptor, messages: impl Iterator<Item = MessageDescriptor>) {
+        let is_placeholder =
+            |it: &MessageDescriptor| it.name().ends_with(PLACEHOLDER_SUFFIX) && it.fields().len() == 0;
+        for written in messages.filter(|it| !it.is_map_entry() && !is_placeholder(it)) {
+            let name = written.full_name();
+            match reader.parent_pool().get_message_by_name(name).filter(|it| it.parent_file() == *reader) {
+                Some(read) => self.enqueue(read, written),
+                None => self.report(
+                    "MESSAGE_REMOVED",
+                    format!("The reader's schema lacks the message '{name}' of the writer's schema"),
+                ),
+            }
         }
     }
 
@@ -117,6 +128,10 @@ impl Comparison {
             (None, None) if read.is_group() == written.is_group() => {
                 self.type_change(read.kind(), written.kind())
             }
+            // Karapace stores the entry of a descriptor's map as a plain message, which has the same encoding.
+            (Some(_), None) | (None, Some(_)) if are_lists_of_one_type(read, written) => {
+                self.type_change(read.kind(), written.kind())
+            }
             _ => Some("FIELD_KIND_CHANGED"),
         };
         if let Some(kind) = change {
@@ -141,8 +156,8 @@ impl Comparison {
 
     fn type_change(&mut self, read: Kind, written: Kind) -> Option<&'static str> {
         match (read, written) {
-            (Kind::Message(read), Kind::Message(written)) if read.full_name() == written.full_name() => {
-                self.enqueue(written);
+            (Kind::Message(read), Kind::Message(written)) if local_name(&read) == local_name(&written) => {
+                self.enqueue(read, written);
                 None
             }
             (Kind::Message(_), Kind::Message(_)) => Some("FIELD_NAMED_TYPE_CHANGED"),
@@ -153,21 +168,18 @@ impl Comparison {
         }
     }
 
+    /// Fields that exclude each other for the reader must have done so for the writer. A field may leave its oneof.
     fn oneofs(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        let mut by_name = BTreeMap::new();
-        by_name.extend(writer.oneofs().filter(|it| !it.is_synthetic()).map(|it| (it.name().to_owned(), it)));
+        let mut names = BTreeSet::new();
         for oneof in reader.oneofs().filter(|it| !it.is_synthetic()) {
-            if self.is_full() {
-                return;
-            }
             let name = oneof.full_name();
-            let mut moved: Vec<_> = oneof.fields().filter_map(|it| writer.get_field(it.number())).collect();
-            // A renamed oneof is recognised by its members.
-            let existing =
-                by_name.get(oneof.name()).cloned().or_else(|| moved.iter().find_map(declared_oneof));
-            moved.retain(|it| existing.is_none() || declared_oneof(it) != existing);
-            match &moved[..] {
-                [first, second, ..] => self.report(
+            names.insert(oneof.name().to_owned());
+            let members = oneof.fields().filter_map(|it| writer.get_field(it.number()));
+            let (single, grouped): (Vec<_>, Vec<_>) = members.partition(|it| declared_oneof(it).is_none());
+            let from_other_oneof =
+                grouped.iter().find(|it| declared_oneof(it) != declared_oneof(&grouped[0]));
+            match (&single[..], from_other_oneof) {
+                ([first, second, ..], _) => self.report(
                     "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
                     format!(
                         "The reader's schema moves the {} and the {} into the oneof '{name}'",
@@ -175,27 +187,42 @@ impl Comparison {
                         named(second)
                     ),
                 ),
-                [only] if existing.is_some() => self.report(
+                ([moved], _) | ([], Some(moved)) if !grouped.is_empty() => self.report(
                     "FIELD_MOVED_TO_EXISTING_ONEOF",
-                    format!("The reader's schema moves the {} into the existing oneof '{name}'", named(only)),
+                    format!(
+                        "The reader's schema moves the {} into the existing oneof '{name}'",
+                        named(moved)
+                    ),
                 ),
                 _ => {}
             }
-            for member in existing.iter().flat_map(OneofDescriptor::fields) {
-                if reader.get_field(member.number()).and_then(|it| it.containing_oneof()).as_ref()
-                    != Some(&oneof)
-                {
-                    self.report(
-                        "ONEOF_FIELD_REMOVED",
-                        format!(
-                            "The reader's oneof '{name}' lacks the {} of the writer's schema",
-                            named(&member)
-                        ),
-                    );
-                }
+        }
+        for oneof in writer.oneofs().filter(|it| !it.is_synthetic()) {
+            let removed: Vec<_> =
+                oneof.fields().filter(|it| reader.get_field(it.number()).is_none()).collect();
+            if removed.len() == oneof.fields().len() && !names.contains(oneof.name()) {
+                continue;
+            }
+            for member in removed {
+                let (member, name) = (named(&member), oneof.full_name());
+                self.report(
+                    "ONEOF_FIELD_REMOVED",
+                    format!("The reader's schema lacks the {member} of the writer's oneof '{name}'"),
+                );
             }
         }
     }
+}
+
+/// The full name without the package.
+fn local_name(message: &MessageDescriptor) -> &str {
+    message.full_name()[message.package_name().len()..].trim_start_matches('.')
+}
+
+fn are_lists_of_one_type(read: &FieldDescriptor, written: &FieldDescriptor) -> bool {
+    let is_list = |it: &FieldDescriptor| it.cardinality() == Cardinality::Repeated && !it.is_group();
+    let name = |it: &FieldDescriptor| it.kind().as_message().map(|it| local_name(it).to_owned());
+    is_list(read) && is_list(written) && name(read) == name(written)
 }
 
 fn named(field: &FieldDescriptor) -> String {

@@ -142,3 +142,8 @@ pub(super) fn camel_case(name: &str) -> String {
     }
     out
 }
+
+/// The name that protoc gives to the entry of a map field.
+pub(super) fn entry_name(field: &str) -> String {
+    camel_case(&format!("_{field}_entry"))
+}

@@ -5,12 +5,18 @@
 
 mod builtin;
 mod compatibility;
+mod index;
 mod json;
+mod key;
 mod link;
 mod literal;
+mod option_key;
 mod options;
 mod outline;
 mod print;
+mod reconcile;
+mod repair;
+mod search;
 mod source;
 mod table;
 #[cfg(test)]
@@ -18,52 +24,56 @@ mod tests;
 mod wire;
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost::Message;
-use prost_reflect::FileDescriptor;
 use prost_reflect::prost_types::FileDescriptorProto;
 
-use self::print::Order;
-use self::table::{MessageTable, Tables};
+use self::link::Linked;
+use self::print::{INDEX_NOTE, Order};
+use self::table::MessageTable;
 use super::limits::SCHEMA_BYTES_MAX;
 use super::{
-    Budget, CompatibilityPolicy, Incompatibility, PayloadError, PrintStyle, Schema, SchemaError,
-    SchemaSource, SchemaType,
+    Budget, CompatibilityPolicy, Incompatibility, KeyLevel, Normalization, PayloadError, PrintStyle, Schema,
+    SchemaError, SchemaSource, SchemaType, Search, SearchKey,
 };
 
 const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
 struct ProtobufSchema {
+    /// The text as it was written. A descriptor has none.
+    text: Option<String>,
     canonical: String,
     /// The whole file, with qualified type names and with its options as written.
     file: FileDescriptorProto,
-    /// The file's outline, in a pool with its imports.
-    linked: FileDescriptor,
-    tables: Tables,
-    memory_bytes: usize,
+    linked: Linked,
+    /// Whether `file` differs from the text in more than spelling, so that it must not be printed.
+    is_repaired: bool,
 }
 
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
-    let mut file = match source::decode_base64(source.text) {
-        Some(descriptor) => source::parse_text(&descriptor_to_text(&descriptor, source)?)?,
-        None => source::parse_text(source.text)?,
-    };
-    let (linked, pool_bytes) = link::link(&file, source)?;
-    let tables = Tables::new(&linked)?;
-    let canonical = print::print(&file, Order::Declared);
+    let printed = source::decode_base64(source.text).map(|it| descriptor_to_text(&it, source)).transpose()?;
+    let text = printed.as_deref().unwrap_or(source.text);
+    let (mut file, is_repaired) =
+        if source.is_stored { source::parse_leniently(text)? } else { (source::parse_text(text)?, false) };
+    let mut linked = link::link(&file, source)?;
+    linked.tables.number(&file);
+    let canonical = if is_repaired { text.to_owned() } else { print::print(&file, Order::Declared) };
     if !source.is_stored {
         check_printed(&canonical)?;
     }
-    link::qualify(&mut file, &linked)?;
-    let memory_bytes = pool_bytes + 16 * canonical.len();
-    Ok(Arc::new(ProtobufSchema { canonical, file, linked, tables, memory_bytes }))
+    link::qualify(&mut file, &linked, source.is_stored)?;
+    let text = printed.is_none().then(|| source.text.to_owned());
+    Ok(Arc::new(ProtobufSchema { text, canonical, file, linked, is_repaired }))
 }
 
 fn descriptor_to_text(descriptor: &[u8], source: SchemaSource<'_>) -> Result<String, SchemaError> {
-    let (linked, _) = link::link(&source::parse_descriptor(descriptor)?, source)?;
-    Ok(print::print(&options::from_descriptor(descriptor, &linked)?, Order::Declared))
+    let linked = link::link(&source::parse_descriptor(descriptor)?, source)?.file;
+    let mut file = options::from_descriptor(descriptor, &linked)?;
+    index::add_placeholders(&mut file);
+    Ok(print::print(&file, Order::Declared))
 }
 
 /// Printing can enlarge a schema, and a stored text beyond the limits could not be parsed again.
@@ -100,9 +110,36 @@ fn full_name(scope: &str, name: &str) -> String {
 }
 
 impl ProtobufSchema {
-    fn normalized(&self) -> Result<String, SchemaError> {
-        let text = print::print(&options::normalize(&self.file, &self.linked)?, Order::Sorted);
-        check_printed(&text).map(|()| text)
+    fn with_normalized_options(&self) -> Result<FileDescriptorProto, SchemaError> {
+        let mut file = options::normalize(&self.file, &self.linked.file)?;
+        index::restore_implied_entries(&mut file.message_type, &self.file.message_type);
+        Ok(file)
+    }
+
+    /// A schema stays usable if only its normal form, or the work on its options, exceeds a limit.
+    fn normalized(&self, is_folded: bool) -> String {
+        let is_printable = !self.is_repaired && !self.linked.is_reconciled();
+        let file = is_printable.then(|| self.with_normalized_options().ok()).flatten();
+        let text = file.map(|mut file| {
+            if is_folded {
+                index::fold_entries(&mut file);
+            }
+            print::print(&file, Order::Sorted)
+        });
+        text.filter(|it| check_printed(it).is_ok()).unwrap_or_else(|| self.canonical.clone())
+    }
+
+    /// A Java serializer that asks for normalization sends text, and does not count the entries that it declares.
+    /// The clients that send descriptors always count them.
+    fn is_folded_by(&self, normalization: Normalization) -> bool {
+        normalization == Normalization::Requested && self.text.is_some()
+    }
+
+    fn serialized(&self) -> Vec<u8> {
+        let mut file = self.file.clone();
+        index::arrange_for_descriptor(&mut file);
+        self.linked.correct_imports(&mut file);
+        options::to_descriptor(&file, &self.linked.file).unwrap_or_else(|_| file.encode_to_vec())
     }
 
     /// The message that an index path names. Where clients disagree about that, the payload decides.
@@ -112,15 +149,13 @@ impl ProtobufSchema {
         payload: &[u8],
         budget: &mut Budget,
     ) -> Result<&MessageTable, PayloadError> {
-        match self.tables.candidates(path) {
-            [Some(first), Some(second)] if first.descriptor != second.descriptor => {
-                let mut misfit = |message| {
-                    wire::validate(&self.tables, message, payload, budget)
-                        .map_or(u64::MAX, |it| it.unknown_fields)
-                };
-                Ok(if misfit(first) <= misfit(second) { first } else { second })
-            }
-            [first, second] => first.or(second).ok_or_else(|| no_message(path)),
+        let misfit = |message: &&MessageTable| {
+            wire::validate(&self.linked.tables, message, payload, budget)
+                .map_or(u64::MAX, |it| it.unknown_fields)
+        };
+        match self.linked.tables.candidates(path)[..] {
+            [only] => Ok(only),
+            ref several => several.iter().copied().min_by_key(misfit).ok_or_else(|| no_message(path)),
         }
     }
 }
@@ -137,32 +172,50 @@ impl Schema for ProtobufSchema {
     fn print(&self, style: PrintStyle) -> String {
         match style {
             PrintStyle::Canonical | PrintStyle::Resolved => self.canonical.clone(),
-            // A schema stays usable if only its normal form, or the work on its options, exceeds a limit.
-            PrintStyle::Normalized => self.normalized().unwrap_or_else(|_| self.canonical.clone()),
-            PrintStyle::Serialized => BASE64_STANDARD.encode(
-                options::to_descriptor(&self.file, &self.linked)
-                    .unwrap_or_else(|_| self.file.encode_to_vec()),
-            ),
+            PrintStyle::Normalized => self.normalized(false),
+            PrintStyle::Serialized => BASE64_STANDARD.encode(self.serialized()),
         }
     }
 
+    fn stored_text(&self, normalization: Normalization) -> String {
+        match normalization {
+            Normalization::Off => self.canonical.clone(),
+            _ => self.normalized(self.is_folded_by(normalization)),
+        }
+    }
+
+    fn earlier_text(&self, normalization: Normalization) -> Option<String> {
+        self.stored_text(normalization).strip_suffix(INDEX_NOTE).map(str::to_owned)
+    }
+
+    fn search_keys(&self, search: Search) -> Box<dyn Iterator<Item = SearchKey> + '_> {
+        Box::new(search::request_keys(self, search))
+    }
+
+    fn key(&self, level: KeyLevel) -> Option<String> {
+        search::stored_key(self, level)
+    }
+
+    fn top_level_fields(&self) -> BTreeSet<String> {
+        self.file.message_type.iter().flat_map(|it| &it.field).map(|it| it.name().to_owned()).collect()
+    }
+
     fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+        self.linked.memory_bytes + 16 * self.canonical.len() + self.text.as_ref().map_or(0, String::len)
     }
 
     fn record_name(&self, message: &[u32]) -> Option<&str> {
-        Some(self.tables.at_path(message)?.descriptor.full_name())
+        Some(self.linked.tables.at_path(message)?.descriptor.full_name())
     }
 
     fn find_message(&self, name: &str) -> Option<Vec<u32>> {
         let name = name.trim_start_matches('.');
         let suffix = format!(".{name}");
-        let found = (self.linked.parent_pool().all_messages())
-            .filter(|it| it.parent_file() == self.linked && !it.is_map_entry())
+        let found = (self.linked.file.parent_pool().all_messages())
+            .filter(|it| it.parent_file() == self.linked.file && !it.is_map_entry())
             .filter(|it| it.full_name() == name || it.full_name().ends_with(&suffix))
             .min_by_key(|it| it.full_name().len())?;
-        // A descriptor's path alternates between field numbers and indexes.
-        Some(found.path().iter().skip(1).step_by(2).map(|&index| index as u32).collect())
+        self.linked.tables.path_of(&found)
     }
 
     fn incompatibilities(
@@ -173,21 +226,22 @@ impl Schema for ProtobufSchema {
     ) -> Result<Vec<Incompatibility>, SchemaError> {
         let writer = (writer as &dyn Any).downcast_ref::<ProtobufSchema>();
         let writer = writer.ok_or_else(|| invalid("the writer's schema is not a Protobuf schema"))?;
-        compatibility::compare(&self.linked, &writer.linked, budget)
+        compatibility::compare(&self.linked.file, &writer.linked.file, budget)
     }
 
     fn validate(&self, message: &[u32], payload: &[u8], budget: &mut Budget) -> Result<(), PayloadError> {
-        wire::validate(&self.tables, self.message(message, payload, budget)?, payload, budget).map(drop)
+        wire::validate(&self.linked.tables, self.message(message, payload, budget)?, payload, budget)
+            .map(drop)
     }
 
     fn decode(&self, message: &[u32], payload: &[u8], budget: &mut Budget) -> Result<String, PayloadError> {
-        json::decode(&self.tables, self.message(message, payload, budget)?, payload, budget)
+        json::decode(&self.linked.tables, self.message(message, payload, budget)?, payload, budget)
     }
 
     fn encode(&self, message: &[u32], json: &str, budget: &mut Budget) -> Result<Vec<u8>, PayloadError> {
         json::encode(
-            &self.tables,
-            self.tables.at_path(message).ok_or_else(|| no_message(message))?,
+            &self.linked.tables,
+            self.linked.tables.at_path(message).ok_or_else(|| no_message(message))?,
             json,
             budget,
         )

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, EnumOptions, FieldDescriptorProto, FieldOptions,
-    FileDescriptorProto, MessageOptions,
+    DescriptorProto, EnumDescriptorProto, EnumOptions, EnumValueDescriptorProto, FieldDescriptorProto,
+    FieldOptions, FileDescriptorProto, MessageOptions,
 };
 
 use super::source::NAME_BYTES_MAX;
@@ -22,6 +22,8 @@ const ALL_NAMES_BYTES_MAX: usize = 8 << 20;
 const PACKAGE_PARTS_MAX: usize = 32;
 /// prost-reflect compares each field with each range.
 const RANGES_MAX: usize = 2_000;
+/// The field numbers that Protobuf reserves for itself.
+const IMPLEMENTATION_NUMBERS: std::ops::Range<i32> = 19_000..20_000;
 
 /// Applies the limits to a schema and its imports together.
 #[derive(Default)]
@@ -116,7 +118,7 @@ impl Outliner {
         if !has_type || (field.oneof_index.is_some() && field.label() != Label::Optional) {
             return Err(invalid(&format!("the field {name} has an invalid type or label")));
         }
-        if field.default_value.is_some() && literal::default_value(field).is_none() {
+        if !self.is_stored && field.default_value.is_some() && literal::default_value(field).is_none() {
             return Err(invalid(&format!("the field {name} has an invalid default")));
         }
         field.default_value = None;
@@ -168,10 +170,10 @@ impl Outliner {
             let (name, number) = (field.name().to_owned(), field.number());
             let conflict =
                 |what: &str| Err(invalid(&format!("the field {scope}.{name} = {number} has {what}")));
-            if !names.insert(name.clone()) {
+            if !names.insert(name.clone()) && !self.is_stored {
                 return conflict("a name that is reserved or already used");
             }
-            if !numbers.insert(number) {
+            if !numbers.insert(number) || (self.is_stored && IMPLEMENTATION_NUMBERS.contains(&number)) {
                 if !self.is_stored {
                     return conflict("the number of another field");
                 }
@@ -210,6 +212,14 @@ impl Outliner {
         }
         if self.is_stored {
             item.reserved_range.clear();
+            // Other registries accept an enum without values, and one in proto3 that does not start with zero.
+            match item.value.iter().position(|it| !self.is_proto3 || it.number() == 0) {
+                Some(default) => item.value[..=default].rotate_right(1),
+                None => {
+                    let name = Some(format!("{}#0", item.name()));
+                    item.value.insert(0, EnumValueDescriptorProto { name, number: Some(0), options: None });
+                }
+            }
         }
         self.check_ranges(&name, item.reserved_range.iter().map(|it| (it.start(), it.end())).collect())
     }

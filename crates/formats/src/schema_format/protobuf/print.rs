@@ -1,7 +1,7 @@
 //! Prints a file whose options are text. The output is a schema's identity, so any change to it gives known schemas new ids.
 //!
-//! Records name their message by its index, so messages are never reordered. A map or a group also declares a message,
-//! which takes an index: a nested message is printed after the fields unless that would change its index.
+//! Records name their message by its [index](super::index), so messages are never reordered. For protoc, a `map<>` field or a group
+//! takes an index too: a nested message is printed after the fields unless that would change its index there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,11 @@ use prost_reflect::prost_types::{
 
 use super::literal::{self, quote};
 use super::outline::{is_map_entry, local_type};
-use super::{FIELD_NUMBER_MAX, full_name};
+use super::{FIELD_NUMBER_MAX, full_name, index};
+
+/// Ends a text whose messages protoc numbers differently. An earlier ottla printed such texts from descriptors too, and without
+/// this line, so it also tells that no descriptor may be matched with the text.
+pub(super) const INDEX_NOTE: &str = "// Maps and groups do not count in the message indexes of records.\n";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Order {
@@ -27,10 +31,12 @@ macro_rules! options {
         $declaration.options.as_ref().map_or(&[][..], |it| &it.uninterpreted_option)
     };
 }
+pub(super) use options;
 
 pub(super) fn print(file: &FileDescriptorProto, order: Order) -> String {
     let is_proto3 = file.syntax() == "proto3";
-    let mut printer = Printer { out: String::new(), indent: 0, starts_section: false, is_proto3, order };
+    let mut printer =
+        Printer { out: String::new(), indent: 0, starts_section: false, needs_note: false, is_proto3, order };
     printer.line(if is_proto3 { "syntax = \"proto3\";" } else { "syntax = \"proto2\";" });
     if !file.package().is_empty() {
         printer.line(&format!("package {};", file.package()));
@@ -41,7 +47,7 @@ pub(super) fn print(file: &FileDescriptorProto, order: Order) -> String {
     printer.types(&mut scope, &file.enum_type, &file.extension);
     printer.section();
     file.service.iter().for_each(|it| printer.service(it));
-    printer.out
+    printer.out + if printer.needs_note { INDEX_NOTE } else { "" }
 }
 
 /// The messages directly in a file or a message.
@@ -50,6 +56,8 @@ struct Scope<'a> {
     /// The messages by index, with `None` for those that a field declares.
     slots: Vec<Option<&'a DescriptorProto>>,
     next_slot: usize,
+    /// Whether a slot before `next_slot` belongs to a field.
+    has_passed_field: bool,
     /// The entry of each map and the body of each group, by the field's name.
     implied: BTreeMap<&'a str, &'a DescriptorProto>,
 }
@@ -64,34 +72,50 @@ impl<'a> Scope<'a> {
         let mut slots: Vec<_> = messages.iter().map(Some).collect();
         let (mut indexes, mut implied) = (BTreeMap::new(), BTreeMap::new());
         indexes.extend(messages.iter().map(|it| it.name()).zip(0..));
+        let roles = index::roles(messages, [fields, extensions]);
+        let counted = index::counted(&roles);
         for field in fields.iter().chain(extensions) {
             let Some(&index) = indexes.get(local_type(&name, field)) else { continue };
+            if index < counted && roles[index] == index::Role::DeclaredEntry {
+                continue;
+            }
             let declares =
                 |message: &mut &DescriptorProto| field.r#type() == Type::Group || is_map(field, message);
             let slot: &mut Option<_> = &mut slots[index];
             implied.extend(slot.take_if(declares).map(|it| (field.name(), it)));
         }
-        Scope { name, slots, next_slot: 0, implied }
+        Scope { name, slots, next_slot: 0, has_passed_field: false, implied }
     }
 }
 
 fn is_map(field: &FieldDescriptorProto, entry: &DescriptorProto) -> bool {
     field.label() == Label::Repeated
         && field.extendee.is_none()
-        && entry.name() == literal::camel_case(&format!("_{}_entry", field.name()))
+        && entry.name() == literal::entry_name(field.name())
         && is_map_entry(entry)
 }
 
 /// A proto3 `optional` field has a oneof only in the descriptor.
-fn oneof_index(field: &FieldDescriptorProto) -> Option<usize> {
+pub(super) fn oneof_index(field: &FieldDescriptorProto) -> Option<usize> {
     field.oneof_index.filter(|_| !field.proto3_optional()).map(|it| it as usize)
 }
 
-fn type_name(field: &FieldDescriptorProto) -> String {
+pub(super) fn type_name(field: &FieldDescriptorProto) -> String {
     match field.type_name() {
         "" => field.r#type().as_str_name().trim_start_matches("TYPE_").to_lowercase(),
         name => name.to_owned(),
     }
+}
+
+/// What precedes the path in each import statement.
+pub(super) fn import_modifiers(file: &FileDescriptorProto) -> Vec<&'static str> {
+    let mut modifiers = vec![""; file.dependency.len()];
+    for (indexes, modifier) in [(&file.weak_dependency, "weak "), (&file.public_dependency, "public ")] {
+        for &index in indexes.iter().filter(|&&it| (it as usize) < file.dependency.len()) {
+            modifiers[index as usize] = modifier;
+        }
+    }
+    modifiers
 }
 
 fn range(first: i32, last: i32, max: i32) -> String {
@@ -125,6 +149,7 @@ struct Printer {
     out: String,
     indent: usize,
     starts_section: bool,
+    needs_note: bool,
     is_proto3: bool,
     order: Order,
 }
@@ -160,13 +185,7 @@ impl Printer {
     }
 
     fn imports(&mut self, file: &FileDescriptorProto) {
-        let mut modifiers = vec![""; file.dependency.len()];
-        for (indexes, modifier) in [(&file.weak_dependency, "weak "), (&file.public_dependency, "public ")] {
-            for &index in indexes.iter().filter(|&&it| (it as usize) < file.dependency.len()) {
-                modifiers[index as usize] = modifier;
-            }
-        }
-        let imports = file.dependency.iter().zip(modifiers);
+        let imports = file.dependency.iter().zip(import_modifiers(file));
         let lines: Vec<_> =
             imports.map(|(path, modifier)| format!("import {modifier}{};", quote(path.as_bytes()))).collect();
         self.section();
@@ -217,6 +236,7 @@ impl Printer {
     fn messages(&mut self, scope: &mut Scope<'_>) {
         while let Some(Some(message)) = scope.slots.get(scope.next_slot) {
             scope.next_slot += 1;
+            self.needs_note |= scope.has_passed_field;
             self.message(&format!("message {}", message.name()), &scope.name, message);
         }
     }
@@ -227,6 +247,7 @@ impl Printer {
             if scope.implied.contains_key(field.name()) {
                 self.messages(scope);
                 scope.next_slot += 1;
+                scope.has_passed_field = true;
             }
         }
     }

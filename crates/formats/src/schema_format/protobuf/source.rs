@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 
-use super::{builtin, check_limit, invalid, literal, wire};
+use super::{builtin, check_limit, invalid, literal, repair, wire};
 use crate::schema_format::{Budget, SchemaError};
 
 const TOKENS_MAX: usize = 250_000;
@@ -55,6 +55,33 @@ pub(super) fn parse_text(text: &str) -> Result<FileDescriptorProto, SchemaError>
     Ok(FileDescriptorProto { source_code_info: None, ..file })
 }
 
+/// Also accepts what other registries do. Returns whether the text needed a repair.
+pub(super) fn parse_leniently(text: &str) -> Result<(FileDescriptorProto, bool), SchemaError> {
+    match parse_text(text) {
+        Err(error @ SchemaError::Invalid(_)) => match parse_text(&repair::repair(&prepare_text(text)?)?) {
+            Err(SchemaError::Invalid(_)) => Err(error),
+            repaired => Ok((repaired?, true)),
+        },
+        parsed => Ok((parsed?, false)),
+    }
+}
+
+/// Splits text without comments into strings, punctuation and words. A word is a whole dotted name or signed number.
+pub(super) fn words(mut text: &str) -> impl Iterator<Item = &str> {
+    let is_part = |c: char| is_word(c) || matches!(c, '.' | '-' | '+');
+    std::iter::from_fn(move || {
+        text = text.trim_start();
+        let length = match text.chars().next()? {
+            '"' | '\'' => literal::quoted_len(text),
+            first if is_part(first) => text.find(|c| !is_part(c)).unwrap_or(text.len()),
+            first => first.len_utf8(),
+        };
+        let word;
+        (word, text) = text.split_at(length);
+        Some(word)
+    })
+}
+
 /// Checks the limits, and returns the text with LF line ends, blank comments and ASCII strings. An unoptimised lexer
 /// can recurse for each character beyond ASCII.
 pub(super) fn prepare_text(text: &str) -> Result<String, SchemaError> {
@@ -88,7 +115,7 @@ fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-fn token_len(first: char, text: &str) -> Result<usize, SchemaError> {
+pub(super) fn token_len(first: char, text: &str) -> Result<usize, SchemaError> {
     Ok(match text.as_bytes() {
         [b'/', b'*', ..] => text[2..].find("*/").ok_or_else(|| invalid("a /* comment has no end"))? + 4,
         [b'/', b'/', ..] | [b'#', ..] => text.find('\n').unwrap_or(text.len()),

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use prost::encoding::WireType;
+use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{Cardinality, FileDescriptor, Kind, MessageDescriptor};
+use smallvec::SmallVec;
 
-use super::{check_limit, invalid};
+use super::{check_limit, index, invalid};
 use crate::schema_format::SchemaError;
 
 pub(super) const REQUIRED_FIELDS_MAX: usize = 1024;
@@ -15,7 +17,18 @@ pub(super) struct Tables {
     /// The largest [`MessageTable::steps_per_field`].
     pub(super) steps_per_field_max: u64,
     by_name: BTreeMap<String, usize>,
-    top_level: Vec<usize>,
+    top_level: Siblings,
+}
+
+/// The messages of a file or message, as indexes into [`Tables::messages`].
+#[derive(Default)]
+struct Siblings {
+    /// By their [index](super::index) in the text that is served.
+    served: Vec<usize>,
+    /// As protoc numbers that text. Clients that take the index from their own generated code write this.
+    compiled: Vec<usize>,
+    /// As Confluent's JavaScript client numbers them.
+    without_maps: Vec<usize>,
 }
 
 pub(super) struct MessageTable {
@@ -26,8 +39,7 @@ pub(super) struct MessageTable {
     /// To set a field, prost-reflect scans the field's oneof or the message's extensions.
     pub(super) steps_per_field: u64,
     is_map_entry: bool,
-    nested: Vec<usize>,
-    nested_without_maps: Vec<usize>,
+    nested: Siblings,
 }
 
 pub(super) struct Field {
@@ -61,31 +73,71 @@ impl Tables {
             pool.all_messages().map(|it| MessageTable::new(it, &by_name)).collect::<Result<_, _>>()?;
         require_map_values(&mut messages);
         let steps_per_field_max = messages.iter().map(|it| it.steps_per_field).max().unwrap_or(0);
-        let top_level = file.messages().map(|it| by_name[it.full_name()]).collect();
+        let compiled = file.messages().map(|it| by_name[it.full_name()]).collect();
+        let top_level = Siblings { compiled, ..Siblings::default() };
         Ok(Tables { messages, steps_per_field_max, by_name, top_level })
+    }
+
+    /// Gives the messages their index paths. `file` is the parsed text of the file that the tables were built for.
+    pub(super) fn number(&mut self, file: &FileDescriptorProto) {
+        let compiled = std::mem::take(&mut self.top_level.compiled);
+        self.top_level = self.siblings(compiled, &file.message_type, [&[], &file.extension]);
+    }
+
+    fn siblings(
+        &mut self,
+        compiled: Vec<usize>,
+        messages: &[DescriptorProto],
+        fields: [&[FieldDescriptorProto]; 2],
+    ) -> Siblings {
+        assert_eq!(compiled.len(), messages.len(), "an outline keeps every declaration");
+        for (&table, it) in compiled.iter().zip(messages) {
+            let nested = std::mem::take(&mut self.messages[table].nested.compiled);
+            self.messages[table].nested = self.siblings(nested, &it.nested_type, [&it.field, &it.extension]);
+        }
+        let served: Vec<_> =
+            index::order(&index::roles(messages, fields)).iter().map(|&it| compiled[it]).collect();
+        let without_maps = served.iter().copied().filter(|&it| !self.messages[it].is_map_entry).collect();
+        Siblings { served, compiled, without_maps }
     }
 
     pub(super) fn named(&self, full_name: &str) -> Option<&MessageTable> {
         Some(&self.messages[*self.by_name.get(full_name)?])
     }
 
-    /// What an index path names if the entry types of maps count as nested messages, as in Confluent's Python client,
-    /// and if they do not, as in its JavaScript client.
-    pub(super) fn candidates(&self, path: &[u32]) -> [Option<&MessageTable>; 2] {
+    /// The different messages that clients can mean by an index path. The served text's own numbering comes first.
+    pub(super) fn candidates(&self, path: &[u32]) -> SmallVec<[&MessageTable; 3]> {
+        let numberings: [fn(&Siblings) -> &[usize]; 3] =
+            [|it| &it.served, |it| &it.compiled, |it| &it.without_maps];
         let (&first, rest) = path.split_first().unwrap_or((&0, &[]));
-        [true, false].map(|counts_maps| {
-            let mut message = &self.messages[*self.top_level.get(first as usize)?];
-            for &index in rest {
-                let nested = if counts_maps { &message.nested } else { &message.nested_without_maps };
-                message = &self.messages[*nested.get(index as usize)?];
+        let mut candidates = SmallVec::<[&MessageTable; 3]>::new();
+        for numbering in numberings {
+            let at = |siblings, index| Some(&self.messages[*numbering(siblings).get(index as usize)?]);
+            let found = at(&self.top_level, first)
+                .and_then(|top| rest.iter().try_fold(top, |parent, &index| at(&parent.nested, index)));
+            if let Some(found) = found
+                && !found.is_map_entry
+                && !candidates.iter().any(|it| std::ptr::eq(*it, found))
+            {
+                candidates.push(found);
             }
-            (!message.is_map_entry).then_some(message)
-        })
+        }
+        candidates
     }
 
     pub(super) fn at_path(&self, path: &[u32]) -> Option<&MessageTable> {
-        let [first, second] = self.candidates(path);
-        first.or(second)
+        self.candidates(path).first().copied()
+    }
+
+    /// The index path of one of the file's own messages.
+    pub(super) fn path_of(&self, message: &MessageDescriptor) -> Option<Vec<u32>> {
+        let (mut path, siblings) = match message.parent_message() {
+            Some(parent) => (self.path_of(&parent)?, &self.named(parent.full_name())?.nested),
+            None => (Vec::new(), &self.top_level),
+        };
+        let table = self.by_name.get(message.full_name())?;
+        path.push(siblings.served.iter().position(|it| it == table)? as u32);
+        Some(path)
     }
 }
 
@@ -139,19 +191,10 @@ impl MessageTable {
         }
         let widest_oneof = descriptor.oneofs().map(|it| it.fields().len()).max().unwrap_or(0);
         let steps_per_field = (20 + widest_oneof + descriptor.extensions().len()) as u64;
-        let nested = descriptor.child_messages().map(index).collect();
-        let nested_without_maps =
-            descriptor.child_messages().filter(|it| !it.is_map_entry()).map(index).collect();
+        let nested =
+            Siblings { compiled: descriptor.child_messages().map(index).collect(), ..Siblings::default() };
         let (fields, is_map_entry) = (fields.into_values().collect(), descriptor.is_map_entry());
-        Ok(MessageTable {
-            descriptor,
-            fields,
-            required_fields,
-            steps_per_field,
-            is_map_entry,
-            nested,
-            nested_without_maps,
-        })
+        Ok(MessageTable { descriptor, fields, required_fields, steps_per_field, is_map_entry, nested })
     }
 
     #[inline]

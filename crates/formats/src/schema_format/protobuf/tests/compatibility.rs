@@ -74,6 +74,10 @@ fn oneofs_do_not_lose_values() {
             "oneof o { M a = 1; M b = 2; } | oneof p { M a = 1; M b = 2; M c = 3; } |",
             "oneof o { M a = 1; M b = 2; } | |",
             "oneof o { M a = 1; M b = 2; } | oneof o { M a = 1; } | ONEOF_FIELD_REMOVED",
+            "oneof o { M a = 1; M b = 2; } | oneof o { M a = 1; } M b = 2; |",
+            "oneof o { M a = 1; M b = 2; } | oneof o { M a = 1; } oneof p { M b = 2; } |",
+            "oneof o { M a = 1; M b = 2; } | M a = 1; | ONEOF_FIELD_REMOVED",
+            "oneof o { M a = 1; } oneof p { M b = 2; } | oneof q { M a = 1; M b = 2; } | FIELD_MOVED_TO_EXISTING_ONEOF",
             "M a = 1; M b = 2; | oneof o { M a = 1; M b = 2; } | MULTIPLE_FIELDS_MOVED_TO_ONEOF",
             "oneof o { M a = 1; } M b = 2; | oneof o { M a = 1; M b = 2; } | FIELD_MOVED_TO_EXISTING_ONEOF",
         ],
@@ -92,6 +96,28 @@ fn a_change_in_a_reference_names_the_field() {
             "The type of the field 'R.id' (number 7) is 'string' in the reader's schema, but 'int32' in the writer's schema"
         ]
     );
+}
+
+#[test]
+fn a_message_type_can_move_to_another_package() {
+    let with = |package: &str, name: &str, field: &str| {
+        let imported = format!(
+            "package {package}; message {name} {{ optional {field} = 1; optional {name} next = 2; }}"
+        );
+        parse_with(
+            &format!("import 'r'; message M {{ optional {package}.{name} r = 1; }}"),
+            &[("r", &imported)],
+        )
+        .unwrap()
+    };
+    for (name, field, expected) in [
+        ("R", "int64 b", &[][..]),
+        ("R", "string a", &["FIELD_SCALAR_KIND_CHANGED"]),
+        ("S", "int32 a", &["FIELD_NAMED_TYPE_CHANGED"]),
+    ] {
+        let found = compare(&*with("v1", "R", "int32 a"), &*with("shop.v2", name, field));
+        assert_eq!(found.iter().map(|it| it.kind).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]

@@ -36,6 +36,7 @@ fn the_deepest_schemas_are_printed_in_every_style() {
                     + &nested("message M {", &format!("option {option};"), "}", depth)),
             );
             schema(&parsed.print(PrintStyle::Normalized));
+            assert!(parsed.key(KeyLevel::Spelling).and(parsed.key(KeyLevel::Meaning)).is_some());
             assert!(!matches!(
                 parse_with(&parsed.print(PrintStyle::Serialized), &[]),
                 Err(SchemaError::Invalid(_))
@@ -72,6 +73,7 @@ fn schemas_beyond_a_limit_are_rejected() {
                 format!("package {}; enum E {{ {} }}", "p".repeat(500), numbered("V#=#;", 17_000)),
                 "bytes of full names",
             ),
+            (numbered("import '#';", 1001), "1000 imports without"),
             (message(&numbered("reserved #;", 2001)), "2000 reserved"),
             (message(&numbered("required bool f# = #;", 1025)), "1024 required"),
             (format!("option a = '{}';", "\u{1}".repeat(270_000)), "when it is printed"),

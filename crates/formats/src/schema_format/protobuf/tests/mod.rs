@@ -1,17 +1,39 @@
 //! Tests of the Protobuf format through [`Schema`].
 
 mod compatibility;
+mod indexes;
+mod lenient;
 mod limits;
 mod payloads;
 mod schemas;
+mod search;
+
+use prost_reflect::prost_types::DescriptorProto;
 
 use super::*;
 use crate::schema_format::ReferencedSchema;
 
+const NORMALIZATIONS: [Normalization; 3] =
+    [Normalization::Off, Normalization::Configured, Normalization::Requested];
+
+fn referenced(references: &[(&str, &str)]) -> Vec<ReferencedSchema> {
+    references.iter().map(|it| ReferencedSchema { name: it.0.into(), text: it.1.into() }).collect()
+}
+
 fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<Arc<dyn Schema>, SchemaError> {
-    let references: Vec<_> =
-        references.iter().map(|it| ReferencedSchema { name: it.0.into(), text: it.1.into() }).collect();
-    parse(SchemaSource { text, references: &references, is_stored: false })
+    parse(SchemaSource { text, references: &referenced(references), is_stored: false })
+}
+
+fn parse_stored(text: &str, references: &[(&str, &str)]) -> Arc<dyn Schema> {
+    parse(SchemaSource { text, references: &referenced(references), is_stored: true })
+        .unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// The descriptor that protoc writes: entries and groups are where their fields are.
+fn compiled(text: &str) -> String {
+    let parsed = schema(text);
+    let parsed = (&*parsed as &dyn Any).downcast_ref::<ProtobufSchema>().unwrap();
+    BASE64_STANDARD.encode(options::to_descriptor(&parsed.file, &parsed.linked.file).unwrap())
 }
 
 fn schema(text: &str) -> Arc<dyn Schema> {

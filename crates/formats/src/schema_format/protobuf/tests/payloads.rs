@@ -99,6 +99,7 @@ fn prost_decodes_every_corrupted_payload_that_is_valid() {
     let message = &(&*order as &dyn Any)
         .downcast_ref::<ProtobufSchema>()
         .unwrap()
+        .linked
         .tables
         .named("Order")
         .unwrap()

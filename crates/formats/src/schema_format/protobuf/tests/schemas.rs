@@ -84,6 +84,7 @@ service Shop {
     option idempotency_level = IDEMPOTENT;
   }
 }
+// Maps and groups do not count in the message indexes of records.
 "#;
 
 const PROTO3: &str = r#"syntax = "proto3";
@@ -133,8 +134,12 @@ fn every_form_of_a_file_normalizes_equally() {
         let parsed = schema(text);
         let normalized = parsed.print(PrintStyle::Normalized);
         assert_eq!(schema(&normalized).print(PrintStyle::Canonical), normalized);
+        assert_eq!(schema(&normalized).print(PrintStyle::Normalized), normalized);
         for style in [PrintStyle::Normalized, PrintStyle::Serialized] {
-            assert_eq!(schema(&parsed.print(style)).print(PrintStyle::Normalized), normalized);
+            assert_eq!(
+                schema(&parsed.print(style)).key(KeyLevel::Normalized),
+                parsed.key(KeyLevel::Normalized)
+            );
         }
     }
     assert_contains(
@@ -165,28 +170,6 @@ fn a_spelled_out_map_entry_is_a_map() {
         message ByIdEntry { option map_entry = true; string key = 1; int32 value = 2; } }",
     );
     assert_contains(&parsed.print(PrintStyle::Canonical), "{\n  map<string, int32> by_id = 1;\n}");
-}
-
-#[test]
-fn index_paths_keep_their_meaning() {
-    let parsed = proto3(
-        "package p; message Z {} message M { map<bool, bool> y = 2;
-        message B { int32 b = 1; } message C { int32 c = 2; } map<bool, bool> x = 1; message A {} }",
-    );
-    for style in [PrintStyle::Canonical, PrintStyle::Normalized, PrintStyle::Serialized] {
-        let stored = schema(&parsed.print(style));
-        for (path, name) in [(&[0][..], "p.Z"), (&[1, 1], "p.M.B"), (&[1, 2], "p.M.C"), (&[1, 4], "p.M.A")] {
-            assert_eq!(stored.record_name(path), Some(name));
-            assert_eq!(stored.find_message(name).unwrap(), path);
-        }
-    }
-    assert_eq!((parsed.find_message("A"), parsed.find_message("XEntry")), (Some(vec![1, 4]), None));
-    assert_eq!(parsed.record_name(&[2]), None);
-    // The JavaScript client does not count map entries.
-    assert_eq!(parsed.record_name(&[1, 0]), Some("p.M.B"));
-    for (payload, json) in [([8, 1], r#"{"b":1}"#), ([16, 1], r#"{"c":1}"#)] {
-        assert_eq!(parsed.decode(&[1, 1], &payload, &mut Budget::for_payload(2)).unwrap(), json);
-    }
 }
 
 #[test]
@@ -228,7 +211,7 @@ fn invalid_schemas_are_rejected_with_the_cause() {
         ("// a\redition = '2023';", "editions are not supported"),
         ("message M {\r\n  optional int32 a = ;", "line 2, column 22"),
         ("message M {} /*", "no end"),
-        ("import 'other.proto';", "no reference has that name"),
+        ("import 'other.proto'; message M { optional N n = 1; }", "no reference has that name"),
         ("message M { optional N n = 1; }", "'N' is not defined"),
         ("enum E { A = 0; } enum E { B = 0; }", "'E' is defined twice"),
         ("enum E { A = 0; } message M { optional E e = 1 [default = B]; }", "not a value of .E"),
@@ -242,16 +225,6 @@ fn invalid_schemas_are_rejected_with_the_cause() {
         &parse_with("import 'a';", &[("a", "import 'a';")]).err().unwrap().to_string(),
         "imports itself",
     );
-}
-
-#[test]
-fn what_other_registries_stored_stays_usable() {
-    for conflict in ["optional M b = 1;", "reserved 1;", "reserved 'a';", "enum E { A = 0; B = 0; }"] {
-        let text = &format!("message M {{ optional int32 a = 1; {conflict} }}");
-        rejection(text);
-        let stored = parse(SchemaSource { text, references: &[], is_stored: true }).unwrap();
-        assert_eq!(decode(&*stored, &[8, 1]).unwrap(), r#"{"a":1}"#);
-    }
 }
 
 #[test]
