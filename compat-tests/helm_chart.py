@@ -1,4 +1,5 @@
 """The Helm chart against a real kube-apiserver, with its pods in the container rig. Only `cargo dev test --all` installs the tools and runs this file."""
+import base64
 import copy
 import json
 import re
@@ -29,6 +30,7 @@ SECURED: Json = {
     "racks": {"enabled": True},
     "schemaRegistry": {"enabled": True},
     "external": {"enabled": True, "type": "LoadBalancer", "host": "kafka-external-{id}.secured.svc.cluster.local", "annotations": {"broker": "b{id}"}},
+    "config": {"delegation.token.secret.key": "from-the-secret"},
     "tls": {"secretName": "tls"},
     "sasl": {"secretName": "sasl", "superUsers": ["admin", "next-admin"]},
     "tieredStorage": {"url": "file:///remote", "secretName": "store"},
@@ -144,6 +146,22 @@ def test_rendering_depends_only_on_the_values_and_the_names(offline: ControlPlan
     assert offline.helm("lint", "--strict", values=values).wait(60) == 0, offline.log(HELM)
 
 
+def test_secret_settings_are_only_in_a_secret_and_a_change_restarts_the_pods(offline: ControlPlane) -> None:
+    passwords = re.findall(r'"([\w.]+)", Password,', "".join(it.read_text() for it in (places.PACKAGE / "crates/core/src/config/broker").glob("*.rs")))
+    assert "ssl.keystore.password" in passwords
+    keys = [*passwords, "listener.name.client.plain.sasl.jaas.config", "rsm.config.storage.azure.sas.token", "remote.storage.option.aws_session_token"]
+    public = {"num.partitions": 6, "ssl.keystore.location": "/store", "listener.name.client.ssl.key.password": "${env:SECRET_KEY}"}
+    checksums = set()
+    for secret in ("marked ${env:SECRET_A}", "marked again"):
+        text = render(offline, {"config": dict.fromkeys(keys, secret) | public})
+        objects = {it["kind"]: it for it in yaml.safe_load_all(text) if it}
+        assert "marked" not in text
+        assert base64.b64decode(objects["Secret"]["data"]["server.properties"]).decode().splitlines() == [f"{key}={secret}" for key in sorted(keys)]
+        assert {f"{key}={value}" for key, value in public.items()} <= set(objects["ConfigMap"]["data"]["server.properties"].splitlines())
+        checksums.add(objects["StatefulSet"]["spec"]["template"]["metadata"]["annotations"]["checksum/secret-config"])
+    assert len(checksums) == 2 and "kind: Secret" not in render(offline, {"config": public})
+
+
 def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
     # An upgrade with --reuse-values has no such section.
     sections: list[dict[str, bool] | None] = [{}, None]
@@ -164,6 +182,7 @@ def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -
     ({"external": {"enabled": True, "type": "LoadBalancer", "host": "kafka.test"}}, "the same address"),
     ({"config": {"advertised.listeners": "CLIENT://kafka:9092"}}, "Remove advertised.listeners"),
     ({"tieredStorage": {"region": "north"}}, "Set tieredStorage.url"),
+    ({"tieredStorage": {"url": "s3://id:key@bucket"}}, "Use tieredStorage.secretName"),
     ({"sasl": {"secretName": "sasl"}, "monitoring": {"serviceMonitor": {"enabled": True}}}, "needs a login"),
     ({"apply": {"resources": {"users": [{"name": "alice", "password": "secret"}]}}}, "Use passwordEnv"),
 ])
@@ -279,6 +298,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     release.helm("install", values=SECURED)
     release.roll_out()
     first = release.pods[BROKERS[0]]
+    assert "delegation.token.secret.key=from-the-secret" in (first.mounts["/tmp"] / "server.properties").read_text()
     cluster = json.loads(ottla(first.container, "cluster describe --json"))
     assert [it["rack"] for it in cluster["brokers"]] == ["zone-0", "zone-1", "zone-2"]
     assert [it["id"] for it in cluster["controllers"]] == [1000, 1001, 1002]

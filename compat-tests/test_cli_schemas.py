@@ -119,6 +119,29 @@ def test_a_subject_is_registered_evolved_compared_and_deleted(node, transport):
     assert "--set" in cli(node, "schemas", "mode", "IMPORT", *flags).stderr
 
 
+def test_a_deletion_names_what_it_deletes(node):
+    registry = Registry(node)
+    registry.register(":.gone:target", ORDER)
+    registry.call("PUT", "/config/:.gone:alias", {"alias": "target"})
+    assert "alias of subject :.gone:target" in cli(node, "schemas", "delete", ":.gone:alias", "--permanent", "--yes", status=1).stderr
+    assert registry.call("DELETE", "/subjects/:.gone:target") == [1]
+    assert "subject :.gone:target" in cli(node, "schemas", "mode", "--set", "IMPORT", "--schema-context", "gone").stderr
+
+
+def test_a_takeover_is_safe_only_if_both_registries_respond_alike(node, new_broker):
+    old, flags = new_broker("cli-schemas-old", start=False), ["--schema-context", "moved", f"-Xschema.registry.url={registry_url(node)}"]
+    enable_registry(old)
+    old.start()
+    for registry in (Registry(old), Registry(node)):
+        registry.register(":.moved:money", MONEY, schemaType="PROTOBUF", metadata={"properties": {"team": "a"}})
+        registry.register(":.moved:paid", PAYMENT, schemaType="PROTOBUF", references=[{"name": "money.proto", "subject": "money", "version": 1}])
+    assert schemas(node, "check-takeover", registry_url(old), *flags) == {"safe": True, "subjects": 2, "versions": 2, "differences": [], "unchecked": []}
+    Registry(old).register(":.moved:orders", ORDER)
+    Registry(node).register(":.moved:orders", ORDER | {"doc": "other"})
+    flags[-1] = f"-Xschema.registry.url={registry_url(old)}"
+    assert "subject :.moved:orders version 1 (version: schema)" in cli(node, "schemas", "check-takeover", registry_url(old), *flags, status=1).stdout
+
+
 def test_a_file_is_the_same_schema_however_it_was_saved(node, tmp_path):
     expected, path = Registry(node).register("saved", ORDER), tmp_path / "order.json"
     for encoding, newline in [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\r"), ("cp1252", "\n")]:

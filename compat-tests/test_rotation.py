@@ -191,7 +191,8 @@ def test_a_broker_never_falls_back_to_the_trust_store_of_its_file(ends, tmp_path
     until("the broker is ready", lambda: READY in broker.since_start())
     broker.stop()
 
-    for missing, cause in [(tmp_path / "new.crt", "new.crt: No such file"), (broker.dir / "truststore.properties", "Cannot resolve a reference")]:
+    for missing, cause in [(tmp_path / "new.crt", "truststore.properties:location}: No such file"),
+                           (broker.dir / "truststore.properties", "Cannot resolve a reference")]:
         missing.unlink()
         broker.launch()
         assert broker.process.wait(90) != 0

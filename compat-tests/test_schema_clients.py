@@ -46,9 +46,9 @@ def cluster(request):
     enable_registry(*made.nodes)
     made.start()
     if made.ca:
-        # The reader has no ACL on the referenced subjects, whose names start with `shop`.
+        # The names of the referenced subjects start with `shop`.
         Site(made).run("acls add --allow-principal User:writer --operation write --topic orders --topic shop --resource-pattern-type prefixed")
-        Site(made).run("acls add --allow-principal User:reader --consumer --topic orders --group orders --resource-pattern-type prefixed")
+        Site(made).run("acls add --allow-principal User:reader --consumer --topic orders --topic shop --group orders --resource-pattern-type prefixed")
     create_coordinator_topics(made.node(1))
     yield made
     made.end(getattr(request.session, "some_failed", False))

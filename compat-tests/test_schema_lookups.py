@@ -4,11 +4,9 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, ResourcePatternType, ResourceType
 from rig.broker import Broker
 from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
 from rig.schema_registry import Registry, avro_record, basic, enable_registry, schema_request
-from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no schema registry")
 
@@ -17,7 +15,7 @@ SECURED = {
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
     "sasl.enabled.mechanisms": "PLAIN",
     "listener.name.plaintext.plain.sasl.jaas.config":
-        f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="secret" user_admin="secret" user_guest="secret";',
+        f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="secret" user_admin="secret";',
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",
 }
@@ -65,32 +63,6 @@ def test_a_guid_resolves_in_the_requested_context(node):
     guid = registry.get("/subjects/orders/versions/1")["guid"]
     found = [registry.get(f"/schemas/guids/{guid}?subject={it}")["subject"] for it in ("", "orders", "other", ":.staging:orders", ":.staging:")]
     assert found == 3 * ["orders"] + 2 * [":.staging:orders"]
-
-
-def test_authorizing_a_shared_id_visits_each_referrer_once(node):
-    admin, guest = (Registry(node, basic(user, "secret")) for user in ("admin", "guest"))
-    shared_id, leaves = admin.register("leaf", '"int"'), [f"leaf{n}" for n in range(300)]
-    hub_id = shared_id + 1000
-    users = [(f"user{n}", 1, hub_id + 1, references("hub")) for n in range(1000)]
-    store(node, [*((it, 1, shared_id, []) for it in leaves), ("hub", 1, hub_id, references(*leaves)), *users])
-
-    def denial_seconds(schema_id):
-        began = time.monotonic()
-        assert guest.error("GET", f"/schemas/ids/{schema_id}") == 40301
-        return time.monotonic() - began
-
-    # A search for each leaf would take 300 times as long as the one for the hub.
-    assert any(denial_seconds(shared_id) < 30 * denial_seconds(hub_id) for _ in range(3))
-
-    # The same holds for a request whose references are all readable through the last referrer.
-    client = AdminClient(admin_settings(node))
-    acl = AclBinding(ResourceType.TOPIC, "user999", ResourcePatternType.LITERAL, "User:guest", "*", AclOperation.READ, AclPermissionType.ALLOW)
-    client.create_acls([acl])[acl].result(30)
-    until("the ACL applies", lambda: guest.get("/subjects"))
-    check = ("POST", "/compatibility/subjects/user999/versions")
-    one, many = (schema_request('"int"', references=references(*it)) for it in (leaves[:1], leaves))
-    assert any(seconds(guest, *check, many) < 30 * seconds(guest, *check, one) for _ in range(3))
-    assert guest.error(*check, schema_request('"int"', references=references("leaf0", "user0"))) == 40301
 
 
 def test_deleting_a_chain_of_references_takes_linear_time(node):

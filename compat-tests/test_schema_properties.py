@@ -10,6 +10,7 @@ import struct
 
 import pytest
 from confluent_kafka import KafkaError
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from rig.admin import create_topics
 from rig.broker import Broker
@@ -114,11 +115,21 @@ def test_the_library_reads_with_a_schema_that_the_registry_calls_compatible(node
     assert readable.count(False) > verdicts.count(False) / 5, "the samples rarely show an incompatibility"
 
 
+def has_map_before_message(message):
+    """Whether the text and the descriptor give a nested message different indexes."""
+    is_entry = [it.options.map_entry for it in message.nested_type]
+    return is_entry != sorted(is_entry) or any(map(has_map_before_message, message.nested_type))
+
+
 def test_protoc_and_the_registry_agree_on_the_text_and_the_descriptor_of_a_file(node, name, rng):
     registry = Registry(node)
     for case in registered_cases(node, name, ProtobufCase, rng, 20):
-        descriptor = base64.b64encode(case.message_class.DESCRIPTOR.file.serialized_pb).decode()
-        assert registry.call("POST", f"/subjects/{name}-value", schema_request(descriptor, schemaType=case.type))["id"] == case.id, case.text
+        descriptor = case.message_class.DESCRIPTOR.file.serialized_pb
+        look_up = ("POST", f"/subjects/{name}-value", schema_request(base64.b64encode(descriptor).decode(), schemaType=case.type))
+        if any(map(has_map_before_message, FileDescriptorProto.FromString(descriptor).message_type)):
+            assert registry.error(*look_up) == 40403, case.text
+        else:
+            assert registry.call(*look_up)["id"] == case.id, case.text
         printed = ProtoFile(registry.get(f"/schemas/ids/{case.id}")["schema"]).message_class([0])
         for sample in valid_samples(case, rng, 4):
             assert str(printed.FromString(sample.payload)) == str(case.decode(sample.payload)), case.text

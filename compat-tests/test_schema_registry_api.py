@@ -130,6 +130,11 @@ def test_the_routes_that_clients_probe_respond(registry):
         assert registry.request("GET", "/", headers={"Accept": accepted}).headers["Content-Type"] == sent
 
 
+def test_the_server_describes_itself(node, registry):
+    assert registry.get("/v1/metadata/id")["scope"]["clusters"]["kafka-cluster"] == admin_at(node.bootstrap).list_topics(timeout=60).cluster_id
+    assert set(registry.get("/v1/metadata/version")) == {"version", "commitId"}
+
+
 def test_lists_are_filtered_and_paged(empty):
     for subject, schema in (("a1", V1), ("a1", V2), ("a2", V1), ("b", V1)):
         empty.register(subject, schema)
@@ -155,6 +160,8 @@ def test_each_mistake_has_its_error_code(empty):
         (42208, "POST", "/subjects/a%0Ab/versions", schema_request(V1)), (42209, "POST", "/subjects/s/versions", schema_request(V1 | {"doc": "x" * (1 << 20)})),
         (42209, "POST", "/subjects/s/versions", b" " * (5 << 20)), (42209, "PUT", "/config", {"alias": "x" * 70_000}),
         (400, "POST", "/subjects/s", b'{"metadata":' + b"[" * 100_000), (400, "GET", "/subjects?limit=x"), (400, "GET", "/config/%ff"),
+        (42201, "POST", "/subjects/s", schema_request(V1, metadata={"x": [{}] * 10_000})), (42203, "PUT", "/config", {"defaultMetadata": {"x": [{}] * 3000}}),
+        (42209, "POST", "/subjects/s", schema_request(V1, references=reference("a", "s") * 1001)), (42203, "PUT", "/config", {"typo": 1}),
         (414, "GET", "/subjects?" + "a&" * 200),
     ]:
         assert empty.error(*request) == code, request[:2]
@@ -206,10 +213,18 @@ def test_modes_block_writes_and_import_ids(empty):
     assert (empty.register("s", V2), empty.get("/subjects/s/versions")) == (71, [1, 7, 8])
 
 
+def test_force_skips_the_compatibility_check_and_recursive_deletes_the_modes_of_a_context(empty):
+    empty.register("s", V1)
+    assert empty.call("POST", "/subjects/s/versions?force=true", schema_request(INCOMPATIBLE))["version"] == 2
+    empty.call("PUT", "/mode/s", {"mode": "READONLY"})
+    assert (empty.call("DELETE", "/mode?recursive=true"), empty.error("GET", "/mode/s")) == ({}, 40409)
+
+
 def test_a_context_has_its_own_ids_and_is_listed_while_it_has_subjects(registry, empty):
     [subject], listing = empty.names("only-here"), f"/contexts?contextPrefix={empty.context}"
     assert registry.register(subject, V2) == 1
     assert [registry.get(f"/schemas/ids/1?subject={it}")["subject"] for it in (subject, *empty.names(""), "only-here")] == [subject] * 3
+    assert registry.get("/subjects/only-here/versions/1") == registry.call("POST", "/subjects/only-here", schema_request(V2))
     assert subject in registry.get("/subjects") and registry.get(listing) == [empty.context]
     assert registry.error("DELETE", f"/contexts/{empty.context}") == 42211
     purge(empty, "/subjects/only-here")

@@ -1,7 +1,11 @@
 """The schema registry's TLS, logins, ACLs, audit events and guards against web pages."""
+import base64
 import contextlib
+import itertools
 import json
 import ssl
+import struct
+import subprocess
 
 import pytest
 from confluent_kafka.admin import (
@@ -9,6 +13,7 @@ from confluent_kafka.admin import (
     AclOperation,
     AclPermissionType,
     AdminClient,
+    NewTopic,
     ResourcePatternType,
     ResourceType,
     ScramCredentialInfo,
@@ -16,6 +21,7 @@ from confluent_kafka.admin import (
     UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
+from rig import places, wire
 from rig.broker import Broker
 from rig.identities import CertificateAuthority, TokenIssuer
 from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
@@ -29,7 +35,7 @@ DENIED = 40301
 # Each of these users has the right of its name on the topics that start with `shop`.
 RIGHTS = ("read", "write", "delete", "describe", "describe_configs", "alter_configs")
 JAAS = (f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="admin-secret" '
-        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", *RIGHTS)) + ";")
+        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", "owner", "limited", *RIGHTS)) + ";")
 SASL = {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
@@ -72,6 +78,10 @@ def node(request):
     acls = [AclBinding(ResourceType.TOPIC, "shop", ResourcePatternType.PREFIXED, f"User:{it}", "*", AclOperation[it.upper()], AclPermissionType.ALLOW)
             for it in RIGHTS]
     acls.append(AclBinding(ResourceType.TOPIC, "exact", ResourcePatternType.LITERAL, "User:write", "*", AclOperation.WRITE, AclPermissionType.ALLOW))
+    acls += [AclBinding(kind, name, ResourcePatternType.LITERAL, f"User:{user}", "*", AclOperation[right], AclPermissionType.ALLOW)
+             for user, right, kind, name in (
+        ("owner", "ALL", ResourceType.TOPIC, "own"), ("owner", "ALL", ResourceType.TOPIC, "own-too"), ("owner", "READ", ResourceType.TOPIC, "shop"),
+        ("limited", "WRITE", ResourceType.TOPIC, "limited"))]
     for created in made.admin.create_acls(acls).values():
         created.result(60)
     # A broker that has `_schemas` also has the ACLs before it.
@@ -90,6 +100,12 @@ def client(node, headers=None, certificate=None):
 
 def as_user(node, user):
     return client(node, basic(user, f"{user}-secret"))
+
+
+def ottla(node, user, *args, stdin=""):
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": user, "sasl.password": f"{user}-secret"}
+    flags = [f"-X{key}={value}" for key, value in login.items()]
+    return subprocess.run([places.OTTLA, *args, "-b", node.bootstrap, *flags], input=stdin, capture_output=True, text=True, timeout=90, check=False)
 
 
 def status(registry, headers=None):
@@ -150,7 +166,9 @@ def test_both_http_listeners_share_one_limit_on_failed_logins(node):
     *(("", "POST", f"/subjects/{it}/versions", schema_request('"int"')) for it in ("exact-key-value", ":.shop:payroll")),
     *(("delete", "DELETE", it, None) for it in ("/subjects/shop-none", "/subjects/shop-none/versions/1")),
     *(("describe_configs alter_configs", "GET", it, None) for it in ("/config/shop-value", "/mode/shop-value")),
-    *(("alter_configs", method, it, {"mode": "READWRITE"}) for method in ("PUT", "DELETE") for it in ("/config/shop-value", "/mode/shop-value")),
+    *(("alter_configs", method, it, body) for method in ("PUT", "DELETE")
+      for it, body in (("/config/shop-value", {"normalize": False}), ("/mode/shop-value", {"mode": "READWRITE"}))),
+    ("", "POST", "/subjects/shop-value/versions?force=true", schema_request('"int"')),
     *(("", method, it, {"mode": "READWRITE"}) for method in ("GET", "PUT", "DELETE") for it in ("/config", "/mode", "/config/:.shop:")),
     ("", "PUT", "/mode/shop-new", {"mode": "import"}),
     ("", "POST", "/subjects/shop-new/versions", schema_request(ORDER, id=900)),
@@ -172,27 +190,69 @@ def test_lists_ids_and_errors_do_not_reveal_other_subjects(node):
     assert [reader.error("GET", f"/subjects/{it}") for it in ("payroll-value/versions/1", "payroll-value/versions/9", "none/versions/1")] == [DENIED] * 3
 
 
-def test_a_reference_must_be_readable_and_makes_only_its_version_readable(node):
-    def outer(version):
-        return schema_request(avro_record("Outer", {"name": "a", "type": "Common"}), references=[{"name": "Common", "subject": "common", "version": version}])
+def test_a_reference_is_followed_only_for_a_user_who_may_read_its_target(node):
+    def holder(name, inner, subject):
+        return schema_request(avro_record(name, {"name": "a", "type": inner}), references=[{"name": inner, "subject": subject, "version": 1}])
 
-    admin, writer, common = as_user(node, "admin"), as_user(node, "write"), avro_record("Common")
-    common_id = admin.register("common", common)
-    for path in ("/subjects/shop-outer/versions", "/subjects/shop-value", "/compatibility/subjects/shop-value/versions"):
-        assert writer.error("POST", path, outer(1)) == DENIED
-    admin.call("POST", "/subjects/shop-outer/versions", outer(1))
-    assert writer.get("/subjects/common/versions/1")["id"] == writer.register("common", common) == common_id
-    writer.call("POST", "/subjects/shop-second/versions", outer(1))
-    assert writer.error("POST", "/subjects/shop-third/versions", outer(-1)) == DENIED
-    admin.register("common", common | {"doc": "private"})
-    assert writer.error("GET", "/subjects/common/versions/2") == DENIED == writer.error("POST", "/subjects/shop-third/versions", outer(2))
+    admin, writer, common = as_user(node, "admin"), as_user(node, "write"), avro_record("Common", {"name": "salary", "type": "int"})
+    common_id, outer = admin.register("common", common), holder("Outer", "Common", "common")
+    outer_id = admin.call("POST", "/subjects/shop-outer/versions", outer)["id"]
+    assert writer.get(f"/schemas/ids/{outer_id}")["references"] == outer["references"]
+    emptied = schema_request(avro_record("Outer", {"name": "a", "type": avro_record("Common", {"name": "salary", "type": "boolean"})}))
+    for request in [
+        ("GET", f"/schemas/ids/{common_id}"), ("GET", "/subjects/common/versions/1"), ("GET", f"/schemas/ids/{outer_id}?format=resolved"),
+        *(("POST", path, outer) for path in ("/subjects/shop-second/versions", "/subjects/shop-value", "/compatibility/subjects/shop-value/versions")),
+        ("POST", "/subjects/shop-second/versions", holder("Top", "Outer", "shop-outer")),
+        ("POST", "/subjects/shop-outer/versions", emptied), ("POST", "/compatibility/subjects/shop-outer/versions?verbose=true", emptied),
+        ("POST", "/subjects/shop-outer/versions", {"metadata": {"properties": {"a": "b"}}}),
+    ]:
+        assert writer.error(*request) == DENIED, request
+    inlined = schema_request(avro_record("Outer", {"name": "a", "type": common}))
+    assert (writer.error("POST", "/subjects/shop-outer", inlined), admin.call("POST", "/subjects/shop-outer", inlined)["id"]) == (40403, outer_id)
 
 
-def test_an_alias_is_authorized_on_its_target(node):
-    as_user(node, "alter_configs").call("PUT", "/config/shop-alias", {"alias": "payroll-value"})
+def test_an_alias_needs_the_rights_of_the_caller_on_its_target(node):
+    assert as_user(node, "alter_configs").error("PUT", "/config/shop-alias", {"alias": "payroll-value"}) == DENIED
+    as_user(node, "admin").call("PUT", "/config/shop-alias", {"alias": "payroll-value"})
     assert as_user(node, "read").error("GET", "/subjects/shop-alias/versions/1") == DENIED
     assert as_user(node, "write").error("POST", "/subjects/shop-alias/versions", schema_request(SECRET)) == DENIED
     assert as_user(node, "delete").error("DELETE", "/subjects/shop-alias") == DENIED
+
+
+def test_an_alias_directs_no_change_that_its_setter_may_not_make(node):
+    admin, owner = as_user(node, "admin"), as_user(node, "owner")
+    owner.call("PUT", "/config/own-key", {"alias": "shop-value"})
+    assert owner.get("/subjects/own-key/versions/1")["subject"] == "shop-value"
+    assert admin.error("DELETE", "/subjects/own-key") == DENIED == admin.error("POST", "/subjects/own-key/versions", schema_request(ORDER | {"doc": "d"}))
+    owner.call("PUT", "/config/own-key", {"alias": "own-too"})
+    admin.register("own-key", ORDER)
+    assert (admin.error("DELETE", "/subjects/own-key?followAlias=false"), admin.call("DELETE", "/subjects/own-key")) == (42205, [1])
+
+
+def test_validation_quotes_no_schema_that_the_producer_may_not_read(node):
+    admin, settings = as_user(node, "admin"), {"confluent.value.schema.validation": "true", "schema.validation.payload.enable": "true"}
+    node.admin.create_topics([NewTopic("own", 1, config=settings)])["own"].result(60)
+    schema_id = admin.register("payroll-hidden", avro_record("Hidden", {"name": "salary", "type": "int"}))
+    admin.call("PUT", "/config/own-value", {"alias": "payroll-hidden"})
+
+    def error_of(user):
+        record = {"value": {"base64": base64.b64encode(schema_id.to_bytes(5, "big")).decode()}}
+        done = ottla(node, user, "produce", "own", "--json", stdin=json.dumps(record))
+        return done.stdout + done.stderr
+
+    error = error_of("owner")
+    assert "does not match" in error and "salary" not in error
+
+
+def test_a_quota_limits_what_a_user_stores(node):
+    assert ottla(node, "admin", "quotas", "set", "--user", "limited", "producer_byte_rate=10").returncode == 0
+    limited, numbers = as_user(node, "limited"), itertools.count()
+
+    def register():
+        return limited.request("POST", f"/subjects/:.c{next(numbers)}:limited/versions", schema_request('"int"')).status
+
+    until("the user is throttled", lambda: register() == 429)
+    assert limited.register(":.c0:limited", '"int"') == 1, "a version that exists costs nothing"
 
 
 def test_changes_and_denials_are_audited_once(node):
@@ -241,3 +301,33 @@ def test_a_plaintext_registry_does_not_open_a_cluster_that_has_only_sasl(new_bro
     one.start()
     login = basic("read", "read-secret")
     assert [status(Registry(one), it) for it in ({}, login, login | {"X-Forwarded-For": "127.0.0.9"})] == [401, 200, proxied]
+
+
+def test_only_a_privileged_group_counts_as_an_outside_registry(new_broker):
+    def sized(data):
+        return struct.pack(">i", len(data)) + data
+
+    def join(user):
+        """Stays a member of a group of the user's name for 30 minutes."""
+        group = wire.string(user)
+        request = group + struct.pack(">i", 1_800_000) + wire.string("") + wire.string("sr") + struct.pack(">i", 1) + wire.string("v0") + sized(b"")
+        with wire.Wire(one) as connection:
+            def error_code(key, version, body):
+                return struct.unpack_from(">h", connection.ask(wire.header(key, version, 0) + body), 4)[0]
+
+            assert error_code(17, 1, wire.string("PLAIN")) == 0 == error_code(36, 0, sized(f"\0{user}\0{user}-secret".encode()))
+            until("the user joins", lambda: error_code(10, 0, group) == 0 == error_code(11, 0, request))
+
+    one = new_broker("registry-groups", SASL | {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin;User:ANONYMOUS",
+        "group.initial.rebalance.delay.ms": 0, "offsets.topic.num.partitions": 1}, start=False)
+    enable_registry(one)
+    one.start()
+    registry = Registry(one, basic("admin", "admin-secret"))
+    assert ottla(one, "admin", "acls", "add", "--allow-principal", "User:read", "--operation", "read", "--group", "read").returncode == 0
+    join("read")
+    assert registry.register("s", ORDER) == 1
+    join("admin")
+    until("writes are rejected", lambda: registry.request("PUT", "/config", {"normalize": False}).status == 422)
+    assert "admin" not in registry.request("PUT", "/config", {"normalize": False}).text
+    until("the log names the group", lambda: 'active in group "admin"' in one.since_start())

@@ -17,12 +17,12 @@ use super::format::java_date;
 use super::start::{self, Announcement, Bootstrap};
 use super::{
     CliError, Environment, docker_bitnami, docker_environment, docker_precedence, docker_secrets,
-    docker_variables, read_properties,
+    docker_variables, read_with_provider_values,
 };
 use crate::config::directories::MetaProperties;
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
-use crate::config::{Props, Setup, file};
+use crate::config::{Props, ProviderValues, Setup, file};
 use crate::env::disk::replace_secret_file;
 use crate::env::{Disk, Env};
 
@@ -156,12 +156,12 @@ fn merge_properties(
     mounted: Option<&MountedFile<'_>>,
     variables: Props,
     environment: &Environment,
-) -> Result<Props, CliError> {
+) -> Result<(Props, ProviderValues), CliError> {
     let mut props = mounted.and_then(|it| it.props.clone()).unwrap_or_default();
     props.extend(variables);
     // Only an invalid file is read again, to report its error.
     let invalid = mounted.filter(|it| it.props.is_none()).map(|it| it.path);
-    read_properties(env, invalid, props, environment)
+    read_with_provider_values(env, invalid, props, environment)
 }
 
 fn write_properties(env: &Env, path: &Path, props: &Props, comment: &str) -> Result<(), CliError> {
@@ -173,6 +173,7 @@ fn write_properties(env: &Env, path: &Path, props: &Props, comment: &str) -> Res
 /// A container's configuration, with the image's defaults applied.
 struct ContainerConfig {
     props: Props,
+    provided: ProviderValues,
     /// The result of [`docker_environment::resolve`].
     environment: Environment,
     security: docker_bitnami::Security,
@@ -258,7 +259,7 @@ impl ContainerConfig {
         let file = has_file.then_some(mounted);
         let is_single_node = file.is_none() && !IDENTITY_KEYS.iter().any(|key| variables.contains_key(*key));
         let is_bitnami = docker_bitnami::is_used(environment);
-        let explicit = merge_properties(env, file, variables, environment)?;
+        let (explicit, provided) = merge_properties(env, file, variables, environment)?;
         let mut props = explicit.clone();
         if is_single_node {
             set_defaults(&mut props, SINGLE_NODE.into_iter().chain(PACKAGED));
@@ -290,11 +291,12 @@ impl ContainerConfig {
         if !is_file_only && (is_linked || given.contains_key("KAFKA_LOGS_DIRS")) {
             let variable = if is_linked { "KAFKA_MOUNTED_CONF_DIR" } else { "KAFKA_LOGS_DIRS" };
             let plain = docker_variables::properties(given, &mut Vec::new())?;
-            let without = merge_properties(env, file.filter(|_| !is_linked), plain, given)?;
+            let (without, _) = merge_properties(env, file.filter(|_| !is_linked), plain, given)?;
             keep_data(disk, variable, fallback, without, &mut props, &mut warnings)?;
         }
         Ok(ContainerConfig {
             props,
+            provided,
             environment: environment.clone(),
             security,
             chose_log_dir,
@@ -335,7 +337,8 @@ impl ContainerConfig {
             scram_users: &self.security.scram_users,
             initial_controllers: non_blank(environment, "KAFKA_INITIAL_CONTROLLERS"),
         };
-        let mut setup = start::assemble(env, self.props.clone(), &self.props, &bootstrap, environment)?;
+        let assembled = start::assemble(env, self.props.clone(), &self.props, &bootstrap, environment);
+        let mut setup = start::with_provider_values(assembled, std::mem::take(&mut self.provided))?;
         setup.warnings.extend(self.warnings);
         if self.is_file_only {
             docker_precedence::mark(&*env.disk, &mut setup);

@@ -39,7 +39,7 @@ use crate::config::broker::{self, security_check, split_listener_prefix};
 use crate::config::encoding::find_directories;
 use crate::config::file::{self, FileError, Outside};
 use crate::config::property::one_line;
-use crate::config::{BrokerConfig, ConfigError, Layers, Props};
+use crate::config::{BrokerConfig, ConfigError, Layers, Props, ProviderValues};
 use crate::config::{mistakes, remote_storage};
 use crate::env::{Env, IoBackend};
 use crate::types::{CollectBTree, uuid_to_base64};
@@ -329,22 +329,43 @@ pub(crate) fn read_properties(
     over: Props,
     environment: &Environment,
 ) -> Result<Props, CliError> {
-    let read = || -> Result<Props, FileError> {
+    Ok(read_with_provider_values(env, path, over, environment)?.0)
+}
+
+/// [`read_properties`], and the values in its result that errors must not show.
+fn read_with_provider_values(
+    env: &Env,
+    path: Option<&Path>,
+    over: Props,
+    environment: &Environment,
+) -> Result<(Props, ProviderValues), CliError> {
+    let mut provided = ProviderValues::default();
+    let read = |provided: &mut ProviderValues| -> Result<Props, FileError> {
         let mut props = match path {
             Some(path) => file::read(&*env.disk, path)?,
             None => Props::new(),
         };
         props.extend(over);
+        let stated = props.clone();
         file::resolve(&mut props, &Outside { disk: &*env.disk, environment })?;
+        *provided = ProviderValues::between(&stated, &props);
         find_directories(&mut props, &*env.disk)?;
         Ok(props)
     };
-    read().map_err(|source| match (source, path) {
+    let props = read(&mut provided).map_err(|source| match (source, path) {
         (FileError::Config(error), _) => CliError::Config(error),
         (source @ FileError::Escape { .. }, Some(path)) => CliError::File { path: path.to_owned(), source },
         // What cannot be read is named there.
         (source, _) => CliError::Other(source.to_string()),
-    })
+    });
+    Ok((props.map_err(|error| hide_provider_values(error, &provided))?, provided))
+}
+
+/// Replaces what config providers have resolved with its reference: a secret in the wrong setting would be printed as a file name.
+fn hide_provider_values(error: CliError, provided: &ProviderValues) -> CliError {
+    let message = error.to_string();
+    let hidden = provided.hide(&message);
+    if hidden == message { error } else { CliError::Other(hidden) }
 }
 
 /// Configuration of a file, typed and in layers.
@@ -353,8 +374,11 @@ pub(crate) fn read_config(
     path: &Path,
     environment: &Environment,
 ) -> Result<(BrokerConfig, Layers), CliError> {
-    let layers = Layers::new(read_properties(env, Some(path), Props::new(), environment)?);
-    Ok((BrokerConfig::new(&layers)?, layers))
+    let (props, provided) = read_with_provider_values(env, Some(path), Props::new(), environment)?;
+    let layers = Layers::new(props).with_provider_values(provided);
+    let config = BrokerConfig::new(&layers)
+        .map_err(|error| hide_provider_values(error.into(), layers.provider_values()))?;
+    Ok((config, layers))
 }
 
 /// A warning for each key that has no effect or that nobody knows, ordered by key.

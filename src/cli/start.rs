@@ -19,14 +19,16 @@ use uuid::Uuid;
 use super::docker_addresses::{self, ConsoleLocation};
 use super::format::{FormatOptions, Voters, format, java_date, was_cut_short};
 use super::runtime::build_or_exit;
-use super::{CliError, Environment, overrides, read_properties, warnings};
+use super::{CliError, Environment, hide_provider_values, overrides, read_with_provider_values, warnings};
 use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
 use crate::config::endpoint::split_host_port;
 use crate::config::property::split_list;
 use crate::config::remote_storage;
 use crate::config::schema_registry;
-use crate::config::{BrokerConfig, Endpoint, Layers, LogDirectory, Props, Setup, system_properties};
+use crate::config::{
+    BrokerConfig, Endpoint, Layers, LogDirectory, Props, ProviderValues, Setup, system_properties,
+};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk, Env, Tasks, Threads, open_files};
 use crate::node::{Node, READY_LINE, exit_notice};
@@ -148,6 +150,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     // What still blocks (a removal of files, say) must not hold up the end.
     runtime.shutdown_timeout(STOP_PATIENCE);
     vital.shutdown_timeout(STOP_PATIENCE);
+    let outcome = outcome.map_err(|error| hide_provider_values(error, setup.layers.provider_values()));
     outcome.inspect_err(|error| report_exit(&env, setup, error))
 }
 
@@ -217,10 +220,22 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
 
 /// Checks configuration and directories, and formats new directories of a node that knows its quorum.
 pub fn prepare(env: &Env, args: &StartArgs, environment: &Environment) -> Result<Setup, CliError> {
-    let (props, stated) = properties(env, args, environment)?;
+    let (props, stated, provided) = properties(env, args, environment)?;
     let given = args.cluster_id.as_deref().or(environment.get("CLUSTER_ID").map(String::as_str));
     let given = given.map(str::trim).filter(|id| !id.is_empty());
-    assemble(env, props, &stated, &Bootstrap { cluster_id: given, ..Bootstrap::default() }, environment)
+    let bootstrap = Bootstrap { cluster_id: given, ..Bootstrap::default() };
+    with_provider_values(assemble(env, props, &stated, &bootstrap, environment), provided)
+}
+
+/// Keeps the values of config providers out of the error and the warnings of [`assemble`], and out of the node's later errors.
+pub(super) fn with_provider_values(
+    assembled: Result<Setup, CliError>,
+    provided: ProviderValues,
+) -> Result<Setup, CliError> {
+    let mut setup = assembled.map_err(|error| hide_provider_values(error, &provided))?;
+    setup.warnings = setup.warnings.iter().map(|warning| provided.hide(warning)).collect();
+    setup.layers = setup.layers.with_provider_values(provided);
+    Ok(setup)
 }
 
 /// Everything a node needs, from all of its settings, those of them that somebody stated, and its cluster's id if that is
@@ -265,8 +280,13 @@ pub(super) fn assemble(
 }
 
 /// All settings, and those of them that somebody stated.
-fn properties(env: &Env, args: &StartArgs, environment: &Environment) -> Result<(Props, Props), CliError> {
-    let mut stated = read_properties(env, args.config.as_deref(), overrides(&args.overrides)?, environment)?;
+fn properties(
+    env: &Env,
+    args: &StartArgs,
+    environment: &Environment,
+) -> Result<(Props, Props, ProviderValues), CliError> {
+    let (mut stated, provided) =
+        read_with_provider_values(env, args.config.as_deref(), overrides(&args.overrides)?, environment)?;
     if let Some(dir) = &args.data_dir {
         let dir =
             dir.to_str().filter(|dir| !dir.contains(',') && !dir.trim().is_empty()).ok_or_else(|| {
@@ -285,7 +305,7 @@ fn properties(env: &Env, args: &StartArgs, environment: &Environment) -> Result<
     if args.config.is_none() {
         advertise_here(&mut all, &stated);
     }
-    Ok((all, stated))
+    Ok((all, stated, provided))
 }
 
 /// Sends clients to the listeners that are stated where nothing is said of what to advertise: what is advertised by default would name a

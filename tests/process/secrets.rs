@@ -98,6 +98,7 @@ impl Machine {
         command.env("OTTLA_LOG", "trace").env("KAFKA_OPTS", allowed);
         command.envs([
             ("SECRET_KEY", "MARKED-key"),
+            ("SECRET_FREE", "MARKED-free"),
             ("SECRET_STORE", "store-secret"),
             ("OTHER", "MARKED-other"),
         ]);
@@ -196,8 +197,12 @@ fn alter_configs(admin: &mut Client, guest: &mut Client) {
     assert_eq!(set(admin, location, "${env:SECRET_KEY}"), invalid);
     assert_eq!(set(admin, "log.retention.ms", "${env:SECRET_KEY}"), invalid);
     assert_eq!(set(admin, password, "${env:SECRET_STORE}"), 0);
-    assert_eq!(set(admin, "listener.name.other.ssl.keystore.location", "${env:SECRET_KEY}"), 0);
-    until(|| describe(admin).contains("${env:SECRET_KEY}"));
+    // The node's file uses this value as the key of delegation tokens, so no other setting gets it.
+    assert_eq!(set(admin, "listener.name.other.ssl.keystore.location", "${env:SECRET_KEY}"), invalid);
+    assert_eq!(set(admin, "listener.name.other.ssl.truststore.certificates", "a${env:SECRET_FREE}"), invalid);
+    assert_eq!(set(admin, location, "${env:SECRET_FREE}"), invalid);
+    assert_eq!(set(admin, "listener.name.other.ssl.keystore.location", "${env:SECRET_FREE}"), 0);
+    until(|| describe(admin).contains("${env:SECRET_FREE}"));
     let described = describe(admin);
     assert_hidden(&described, MARK.as_bytes());
     assert_hidden(&described, b"store-secret");
@@ -226,6 +231,9 @@ fn secrets_appear_in_no_output_and_their_files_are_private() {
         (vec!["start", "--override", "ssl.key.password MARKED"], false),
         ([&format[..], &["SCRAM-SHA-256=[name=a,password=MARKED-scram]"]].concat(), true),
         (vec!["info"], true),
+        (vec!["start", "--override", "ssl.keystore.location=${env:SECRET_KEY}"], false),
+        (vec!["start", "--override", "audit.log.path=/dev/null/${env:SECRET_KEY}"], false),
+        (vec!["start", "--override", "num.partitions=${env:SECRET_KEY}"], false),
     ] {
         assert_eq!(machine.command(&arguments).status().unwrap().success(), succeeds, "{}", machine.output());
     }

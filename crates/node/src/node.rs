@@ -319,7 +319,7 @@ impl Node {
             tiering::start(&publisher, &broker, &remote_logs);
             mirroring::start(env, &publisher, &broker, security.audit.clone());
             #[cfg(feature = "schema-registry")]
-            schema_registry::attach(env, &broker);
+            schema_registry::attach(env, &broker, security.authorizer.is_some());
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);

@@ -15,7 +15,7 @@ clusterDomain: cluster.local
 
 # For new topics, including the internal ones. min.insync.replicas starts at 2 if this is at least 3.
 replicationFactor: 3
-# More settings of server.properties, such as `num.partitions: 6`.
+# More settings of server.properties, such as `num.partitions: 6`. Passwords, keys and JAAS settings go into a Secret, not the ConfigMap.
 config: {}
 # text or json.
 logFormat: text

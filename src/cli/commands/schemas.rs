@@ -4,6 +4,7 @@ mod change;
 pub(super) mod connect;
 mod file;
 mod show;
+mod takeover;
 
 use std::path::PathBuf;
 
@@ -125,6 +126,11 @@ enum Action {
         #[arg(long, requires = "set")]
         force: bool,
     },
+    /// Compare another registry with this cluster's before a move; exits with 1 if they differ, or if a part cannot be checked
+    CheckTakeover {
+        /// The URL of the registry that the clients use now
+        url: String,
+    },
 }
 
 #[derive(clap::Args)]
@@ -159,7 +165,14 @@ fn parse_id(text: &str) -> Result<SchemaRef, &'static str> {
 }
 
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &SchemasArgs) -> Result<(), AdminError> {
-    let (client, out) = (&connect::client(cx, &args.registry).await?, cx.out);
+    let client = match args.action {
+        // The property schema.registry.url probably names the old registry, which would then agree with itself.
+        Action::CheckTakeover { .. } if args.registry.schema_registry.is_none() => {
+            connect::cluster_client(cx).await?
+        }
+        _ => connect::client(cx, &args.registry).await?,
+    };
+    let (client, out) = (&client, cx.out);
     let context = subject::qualified(&args.registry.schema_context, "");
     // An empty name stays invalid, instead of turning into that of the context.
     let full = |name: &str| if name.is_empty() { String::new() } else { subject::qualified(&context, name) };
@@ -202,6 +215,10 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &SchemasArgs) -> Result<
         }
         Action::Mode { args, force } => {
             change::setting(out, client, Setting::Mode, scope(&args.subject).as_deref(), args, *force).await
+        }
+        Action::CheckTakeover { url } => {
+            let old = connect::client_at(cx, Some(url.as_str())).await?;
+            Box::pin(takeover::check(out, &old, client, &context)).await
         }
     }
 }

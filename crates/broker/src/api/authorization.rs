@@ -49,6 +49,12 @@ impl RequestContext {
         self.decide(Operation::ClusterAction, Resource::Cluster, Purpose::Report)
     }
 
+    /// For a question whose answer does not change the response. It is not logged.
+    #[cfg(feature = "schema-registry")]
+    pub(super) fn has_right(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.decide(operation, resource, Purpose::Report)
+    }
+
     /// The `authorizedOperations` bit set of a topic, a group or the cluster (KIP-430).
     pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
         let candidates = match resource {

@@ -9,5 +9,5 @@ pub mod state;
 pub(crate) mod validation;
 
 pub use service::SCHEMAS_TOPIC;
-pub(crate) use service::SchemaCache;
+pub(crate) use service::{OUTSIDE_PROTOCOL_TYPE, SchemaCache};
 pub use service::{RegistryCluster, SchemaRegistry};

@@ -13,7 +13,7 @@ use super::group::{self, GROUP_PROPERTIES};
 use super::property::{ConfigError, Property, Update, Value};
 use super::topic::{self, TOPIC_PROPERTIES, TopicConfig};
 use super::values::Values;
-use super::{broker, providers};
+use super::{ProviderValues, broker, providers};
 use crate::env::Disk;
 use crate::types::CollectBTree;
 
@@ -116,6 +116,9 @@ pub struct Layers {
     system: Arc<Props>,
     /// The environment variables, for references in dynamic settings.
     environment: Arc<Props>,
+    /// The values of the file and of this broker's dynamic settings that config providers have returned.
+    provided_in_file: Arc<ProviderValues>,
+    provided_dynamically: Arc<ProviderValues>,
     /// The memory that the machine and the cgroups allow the process.
     memory_limit: Option<u64>,
 }
@@ -176,7 +179,7 @@ impl Layers {
 
     /// The same file under other dynamic values: those for all brokers, and those for this one.
     pub fn with_dynamic(&self, cluster: Props, broker: Props) -> Layers {
-        Layers { cluster: Arc::new(cluster), broker: Arc::new(broker), ..self.clone() }
+        Layers { cluster: Arc::new(cluster), ..self.with_broker(broker) }
     }
 
     /// The same with the Java system properties that `KAFKA_OPTS` sets.
@@ -236,7 +239,29 @@ impl Layers {
         let [cluster, broker] = [&self.cluster, &self.broker].map(|layer| {
             providers::resolve_dynamic(layer, &declarations, &self.file, &outside, &mut failures)
         });
-        (self.with_dynamic(cluster, broker), failures)
+        // Settings of stores cannot be set for all brokers, and errors quote no other resolved setting.
+        let provided_dynamically = Arc::new(ProviderValues::between(&self.broker, &broker));
+        (Layers { provided_dynamically, ..self.with_dynamic(cluster, broker) }, failures)
+    }
+
+    /// The same with the values that config providers have put into the file's layer.
+    #[doc(hidden)]
+    pub fn with_provider_values(&self, values: ProviderValues) -> Layers {
+        Layers { provided_in_file: Arc::new(values), ..self.clone() }
+    }
+
+    /// The values that config providers have put into the file's layer.
+    #[doc(hidden)]
+    pub fn provider_values(&self) -> &ProviderValues {
+        &self.provided_in_file
+    }
+
+    /// Replaces the value of `key` in `message` with its reference, if a config provider has resolved it.
+    pub(crate) fn hide_provider_value(&self, key: &str, message: String) -> String {
+        match self.lookup(key) {
+            Some((_, Source::StaticBroker)) => self.provided_in_file.hide_setting(key, message),
+            _ => self.provided_dynamically.hide_setting(key, message),
+        }
     }
 
     /// The same with other dynamic values for all brokers.
@@ -246,7 +271,7 @@ impl Layers {
 
     /// The same with other dynamic values for this broker.
     pub fn with_broker(&self, broker: Props) -> Layers {
-        Layers { broker: Arc::new(broker), ..self.clone() }
+        Layers { broker: Arc::new(broker), provided_dynamically: Arc::default(), ..self.clone() }
     }
 
     /// What the file and the command line say of a key.

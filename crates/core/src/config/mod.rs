@@ -23,6 +23,8 @@ pub mod layers;
 pub mod memory;
 pub mod mistakes;
 pub mod property;
+mod provider_offer;
+mod provider_values;
 mod providers;
 pub mod remote_storage;
 pub mod schema_registry;
@@ -40,5 +42,7 @@ pub use broker::view::{BrokerConfig, ListenerPrincipal, Voter};
 pub use endpoint::{Endpoint, SecurityProtocol};
 pub use layers::{Entry, Layers, Props, Source, Synonym};
 pub use property::{ConfigError, Property, Secret};
+#[doc(hidden)]
+pub use provider_values::ProviderValues;
 pub use setup::{LogDirectory, Setup};
 pub use topic::{CompressionType, Durability, ThrottledReplicas, TimestampType, TopicConfig};

@@ -1,7 +1,7 @@
 //! Config providers (KIP-297), which replace `${provider:path:key}` with the content of a file or an environment variable.
 //!
 //! `allowed.paths` (KIP-993) and `allowlist.pattern` (KIP-887) restrict what a provider reads. A dynamic setting comes from a client, so it
-//! reaches only what the node's own file explicitly allows (CVE-2024-31141). Errors never contain a resolved value.
+//! reaches only what the node's own file explicitly allows (CVE-2024-31141) and offers for that setting. Errors never contain a resolved value.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,6 +12,7 @@ use regex::RegexBuilder;
 use super::alter::Resource;
 use super::file::{self, FILE_BYTES_MAX, FileError, Outside};
 use super::property::{ConfigError, one_line, split_list};
+use super::provider_offer::{self, DynamicSetting, SETTINGS_PARAMETER};
 use super::{Props, encoding};
 use crate::env::Disk;
 use crate::env::disk::read_file;
@@ -51,6 +52,8 @@ struct Provider {
     kind: Kind,
     /// Values of [`Kind::parameter`], all of which must allow an access.
     restrictions: Vec<String>,
+    /// The value of [`SETTINGS_PARAMETER`].
+    offered_to: Option<String>,
 }
 
 enum Unresolved {
@@ -137,12 +140,21 @@ pub(super) fn resolve_dynamic(
     let (mut resolved, mut budget) = (layer.clone(), DYNAMIC_REFERENCES_MAX);
     for (key, value) in layer.iter().filter(|(key, value)| is_resolved_dynamically(key, value)) {
         let mut bytes = value.len();
+        let private_key = layer.get(&provider_offer::private_key_beside(key));
+        let setting = DynamicSetting {
+            key,
+            is_whole_reference: references(value).any(|it| value[it.start..it.end] == *value.trim())
+                && references(value).nth(1).is_none(),
+            has_literal_key: private_key.is_some_and(|it| !it.trim().is_empty() && !has_reference(it)),
+        };
         let value = substitute(value, |reference| {
             let too_many =
                 || format!("dynamic settings may have at most {DYNAMIC_REFERENCES_MAX} references");
             budget = budget.checked_sub(1).ok_or_else(too_many)?;
             let provider = Provider::for_dynamic(reference.provider, declarations, file)?;
+            setting.check_reference(provider.offered_to.as_deref())?;
             let found = provider.get(reference, outside).map_err(|why| provider.explain(reference, &why))?;
+            setting.check_value(&found, provider.offered_to.is_some(), file)?;
             bytes += found.len();
             match bytes <= DYNAMIC_VALUE_BYTES_MAX {
                 true => Ok(Some(found)),
@@ -197,7 +209,8 @@ impl Provider {
         // An empty list of paths allows all of them, while an empty pattern matches nothing.
         let restriction =
             restriction.map(|text| text.trim()).filter(|text| kind == Kind::Env || !text.is_empty());
-        Ok(Provider { kind, restrictions: restriction.map(str::to_owned).into_iter().collect() })
+        let offered_to = props.get(&format!("config.providers.{name}.param.{SETTINGS_PARAMETER}")).cloned();
+        Ok(Provider { kind, restrictions: restriction.map(str::to_owned).into_iter().collect(), offered_to })
     }
 
     /// The provider `name` for a dynamic setting. A dynamic declaration, which Kafka requires, stands for the file's provider of the same

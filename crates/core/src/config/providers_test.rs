@@ -136,10 +136,68 @@ fn dynamic_settings_resolve_only_what_the_file_explicitly_allows() {
 fn settings_whose_values_are_visible_are_not_resolved() {
     let machine = Machine::new();
     let dynamic =
-        props(&[("metric.reporters", ALLOWED[0]), ("listener.name.ssl.ssl.keystore.type", ALLOWED[0])]);
+        props(&[("metric.reporters", ALLOWED[0]), ("listener.name.ssl.ssl.keystore.location", ALLOWED[0])]);
     let layers = machine.layers(machine.providers(RESTRICTED), dynamic, ALLOWED[0]);
     let (resolved, _) = layers.with_resolved_references(&*machine.env.disk);
     assert_eq!(resolved.lookup("metric.reporters").unwrap().0, ALLOWED[0]);
-    assert_eq!(resolved.lookup("listener.name.ssl.ssl.keystore.type").unwrap().0, "inside");
+    assert_eq!(resolved.lookup("listener.name.ssl.ssl.keystore.location").unwrap().0, "inside");
     assert!(!format!("{resolved:?} {:?}", layers.broker_entries()).contains("inside"));
+}
+
+/// Resolves `value` in the setting `name` of a listener, beside `more` dynamic settings.
+fn offer(file: &[(&str, &str)], name: &str, value: &str, more: &[(&str, &str)]) -> Result<Layers, String> {
+    let machine = Machine::new();
+    let environment = props(&[
+        ("KAFKA_PASSWORD", "marked \"pass\""),
+        ("KAFKA_CHAIN", "-----BEGIN CERTIFICATE-----marked-----END CERTIFICATE-----"),
+        ("KAFKA_KEY", "-----BEGIN PRIVATE KEY-----marked-----END PRIVATE KEY-----"),
+    ]);
+    let mut dynamic = props(more);
+    dynamic.insert(format!("listener.name.ssl.{name}"), value.to_owned());
+    let file = one_node(file).into_iter().chain(machine.providers(RESTRICTED)).collect();
+    let layers = Layers::new(file).with_environment(&environment).with_broker(dynamic);
+    let (resolved, failures) = layers.with_resolved_references(&*machine.env.disk);
+    let error = failures.first().map(|(_, error)| error.to_string());
+    assert!(error.as_ref().is_none_or(|it| !it.contains("marked")), "{error:?}");
+    error.map_or(Ok(resolved), Err)
+}
+
+#[test]
+fn a_public_setting_takes_only_a_whole_value_of_its_own_form() {
+    for (name, fitting, other) in [
+        ("ssl.keystore.certificate.chain", "${env:KAFKA_CHAIN}", "${env:KAFKA_KEY}"),
+        ("ssl.truststore.certificates", "${env:KAFKA_CHAIN}", "${env:KAFKA_PASSWORD}"),
+        ("ssl.keystore.key", "${env:KAFKA_KEY}", "${env:KAFKA_PASSWORD}"),
+    ] {
+        assert!(offer(&[], name, &format!(" {fitting}\n"), &[]).is_ok());
+        assert!(offer(&[], name, other, &[]).unwrap_err().contains("form"));
+        for framed in [format!("a{fitting}"), format!("{fitting}a"), fitting.repeat(2)] {
+            assert!(offer(&[], name, &framed, &[]).unwrap_err().contains("whole value"));
+        }
+    }
+}
+
+#[test]
+fn a_secret_resolves_only_in_the_settings_that_it_is_offered_for() {
+    let (reference, list) = ("${env:KAFKA_PASSWORD}", "config.providers.env.param.dynamic.settings");
+    let jaas = ("listener.name.a.plain.sasl.jaas.config", r#"Module required user_admin="marked \"pass\"";"#);
+    let store = ("ssl.keystore.password", "marked \"pass\"");
+    let own_key = [("listener.name.ssl.ssl.keystore.key", "encrypted with a guess")];
+    let resolves =
+        |file: &[(&str, &str)], name: &str, more: &[(&str, &str)]| offer(file, name, reference, more).is_ok();
+    assert!(resolves(&[], "ssl.key.password", &[]) && !resolves(&[], "ssl.key.password", &own_key));
+    assert!(!resolves(&[jaas], "ssl.key.password", &[]) && !resolves(&[jaas], "ssl.keystore.location", &[]));
+    assert!(
+        resolves(&[store], "ssl.key.password", &own_key) && !resolves(&[store], "ssl.keystore.location", &[])
+    );
+    let listed = [jaas, (list, "ssl.key.password")];
+    assert!(
+        resolves(&listed, "ssl.key.password", &own_key) && !resolves(&listed, "ssl.keystore.password", &[])
+    );
+    let declared = [
+        ("config.providers", "env"),
+        ("config.providers.env.class", CLASSES[0].0),
+        (list, "ssl.key.password"),
+    ];
+    assert!(!resolves(&[(list, "")], "ssl.key.password", &declared), "a client cannot extend the offer");
 }

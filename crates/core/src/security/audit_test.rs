@@ -66,6 +66,19 @@ async fn denials_and_administrative_grants_are_recorded() {
 }
 
 #[tokio::test]
+async fn terminal_and_bidirectional_controls_are_escaped() {
+    let directory = tempfile::tempdir().unwrap();
+    let (log, path) = audit_log(directory.path(), 1 << 20);
+    let name = "\u{7f}\u{85}\u{9b}\u{61c}\u{200e}\u{200f}\u{2028}\u{202e}\u{2066}";
+    decide(&log, Operation::Read, name, Rule::DefaultDeny, Purpose::Enforce);
+    log.flush();
+    assert!(
+        std::fs::read_to_string(&path).unwrap().trim_end().bytes().all(|byte| (b' '..=b'~').contains(&byte))
+    );
+    assert_eq!(names(&path), [name]);
+}
+
+#[tokio::test]
 async fn the_task_writes_authentications() {
     let directory = tempfile::tempdir().unwrap();
     let (log, path) = audit_log(directory.path(), 1 << 20);

@@ -79,8 +79,15 @@ impl ListenerConfig {
         self.text(key).map(parse).transpose()
     }
 
-    /// An error that names the key as the operator wrote it.
+    /// True if `key` is set with the listener's prefix.
+    pub(crate) fn is_own(&self, key: &str) -> bool {
+        self.explicit(key).is_some_and(|(full, value)| full != key && !value.is_empty())
+    }
+
+    /// An error that names the key as the operator wrote it. Where `why` quotes a config provider's value, it shows the reference.
     pub fn error(&self, key: &str, why: impl Into<String>) -> SecurityConfigError {
-        SecurityConfigError::new(self.explicit(key).map_or_else(|| key.to_owned(), |(full, _)| full), why)
+        let key = self.explicit(key).map_or_else(|| key.to_owned(), |(full, _)| full);
+        let why = self.layers.hide_provider_value(&key, why.into());
+        SecurityConfigError::new(key, why)
     }
 }

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 
 /// True for characters that move the cursor, start an escape sequence, break a line or reorder the text around them.
 pub fn is_unsafe(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Replaces unsafe characters with escapes such as `\n` and `\u{1b}`.

@@ -10,6 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::LISTENER_NAME;
 use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
+use super::client_listeners::CertificateIdentity;
 use super::login_limit::ATTEMPT_INTERVAL;
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
@@ -19,18 +20,28 @@ use crate::security::{NodeSecurity, Principal};
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) peer: SocketAddr,
-    /// The principal of its TLS certificate.
-    pub(super) certificate: Option<Principal>,
+    /// Evaluated for each request, so that the removal of a CA also applies to open connections.
+    pub(super) certificate: Option<CertificateIdentity>,
 }
 
-/// Fails if the listener uses SASL and the credentials are missing or wrong.
+impl Client {
+    /// The principal where no login is required. `None` if the client has a certificate that is rejected: it must not become anonymous,
+    /// because `User:ANONYMOUS` may have rights.
+    pub(super) fn principal_without_login(&self) -> Option<Principal> {
+        self.certificate
+            .as_ref()
+            .map_or_else(|| Some(Principal::user("ANONYMOUS")), |it| it.principal.clone().ok())
+    }
+}
+
+/// Fails if the certificate is rejected, or if the listener uses SASL and the credentials are missing or wrong.
 async fn authenticate(
     authenticator: &Authenticator,
     client: &Client,
     authorization: Option<&HeaderValue>,
 ) -> Result<Principal, LoginError> {
     let Some(sasl) = authenticator.listener().and_then(|it| it.sasl.clone()) else {
-        return Ok(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
+        return client.principal_without_login().ok_or(LoginError::Rejected);
     };
     authenticator.log_in_with_header(client.peer, &[sasl], authorization).await
 }
@@ -71,7 +82,7 @@ pub(super) async fn require_describe_cluster(
             (
                 StatusCode::UNAUTHORIZED,
                 challenge,
-                "Authentication failed: send a user and password, or a bearer token\n",
+                "Authentication failed: send a user and password, a bearer token, or a certificate that a client listener accepts\n",
             )
                 .into_response()
         }

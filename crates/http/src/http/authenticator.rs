@@ -12,13 +12,16 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::LISTENER_NAME;
+use super::client_listeners::{CertificateIdentity, ClientListeners};
 use super::login_limit::{LoginLimit, LoginSource};
+use crate::config::Setup;
 use crate::env::{Conn, Seeds};
 use crate::security::audit::AuthenticationEvent;
 use crate::security::sasl::{Login, SaslServer};
+use crate::security::tls::{ClientCertificate, TlsContext};
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 
-/// The checks in progress at once. With the delay, this bounds both the guesses of all clients and the CPU time of SCRAM.
+/// The checks of passwords in progress at once. With the delay, this bounds both the guesses of all clients and the CPU time of SCRAM.
 const CHECKS_MAX: usize = 4;
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 pub(super) const BASIC_CHALLENGE: &str = r#"Basic realm="ottla", charset="UTF-8""#;
@@ -31,7 +34,7 @@ pub(super) enum Credential<'a> {
         password: &'a str,
     },
     Token(&'a str),
-    /// The principal of a certificate that the TLS handshake has verified.
+    /// The principal of a verified certificate.
     Certificate(&'a Principal),
     /// Why the request has nothing that can be checked.
     Unusable(&'static str),
@@ -51,7 +54,7 @@ impl<'a> Credential<'a> {
 
 pub(super) enum LoginError {
     Rejected,
-    /// Too many logins have failed. Only a token is still checked then.
+    /// Too many logins have failed.
     Limited,
 }
 
@@ -59,15 +62,38 @@ pub(super) enum LoginError {
 pub struct Authenticator {
     pub(super) security: Arc<NodeSecurity>,
     pub(super) listener_name: &'static str,
+    pub(super) client_listeners: Arc<ClientListeners>,
     seeds: Seeds,
     checks: Arc<Semaphore>,
     limit: Arc<Mutex<LoginLimit>>,
+    /// Invalid tokens are no guesses of passwords, and must not use up the attempts of their address.
+    token_limit: Arc<Mutex<LoginLimit>>,
 }
 
 impl Authenticator {
-    pub fn new(security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
-        let (checks, limit) = (Arc::new(Semaphore::new(CHECKS_MAX)), Arc::new(Mutex::new(LoginLimit::new())));
-        Arc::new(Authenticator { security, listener_name: LISTENER_NAME, seeds, checks, limit })
+    pub fn new(setup: &Setup, security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
+        Authenticator::with_listeners(
+            ClientListeners::new(&setup.config, &setup.layers, &security),
+            security,
+            seeds,
+        )
+    }
+
+    fn with_listeners(
+        client_listeners: ClientListeners,
+        security: Arc<NodeSecurity>,
+        seeds: Seeds,
+    ) -> Arc<Authenticator> {
+        let [limit, token_limit] = [(); 2].map(|()| Arc::new(Mutex::new(LoginLimit::new())));
+        Arc::new(Authenticator {
+            client_listeners: Arc::new(client_listeners),
+            security,
+            listener_name: LISTENER_NAME,
+            seeds,
+            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            limit,
+            token_limit,
+        })
     }
 
     /// The authenticator of another listener. It shares the limits, so that a second port allows no additional guesses.
@@ -103,25 +129,60 @@ impl Authenticator {
         Ok(self.log_in(peer, entrance, servers, credential).await?.principal)
     }
 
-    /// Runs the TLS handshake if the listener has TLS, and returns the principal of the client's certificate.
-    pub(super) async fn accept(&self, conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Option<Principal>)> {
-        let listener = self.listener();
-        let Some(tls) = listener.and_then(|it| it.tls.as_ref()) else { return Ok((conn, None)) };
-        let peer = conn.peer_addr()?;
-        let accepted = tls.accept(conn).await;
-        match &accepted {
-            Ok((_, Some(principal))) if listener.is_some_and(|it| it.sasl.is_none()) => {
-                self.audit(peer, "SSL", Ok(principal));
-            }
-            // Health checks open the port only to see whether it listens.
-            Err(error)
-                if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
-            {
+    /// Runs the TLS handshake if the listener has TLS, and returns the client's certificate.
+    pub(super) async fn accept(
+        &self,
+        conn: Box<dyn Conn>,
+    ) -> io::Result<(Box<dyn Conn>, Option<ClientCertificate>)> {
+        let Some(tls) = self.listener().and_then(|it| it.tls.as_deref()) else { return Ok((conn, None)) };
+        let (peer, others) = (conn.peer_addr()?, self.client_listeners.trusted_by(tls));
+        let accepted = tls.accept_for(conn, &others).await.and_then(|(conn, certificate)| {
+            let admitted = certificate.as_ref().map_or(Ok(()), |it| self.admit(peer, tls, it));
+            admitted.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+            Ok((conn, certificate))
+        });
+        // Health checks open the port only to see whether it listens.
+        accepted.inspect_err(|error| {
+            if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
                 self.audit(peer, "SSL", Err(&error.to_string()));
             }
-            _ => {}
+        })
+    }
+
+    /// Decides whether the connection stays open. It does if the listener's own settings accept a certificate that identifies no user,
+    /// because health checks and logins with a password need no such certificate.
+    fn admit(
+        &self,
+        peer: SocketAddr,
+        tls: &TlsContext,
+        certificate: &ClientCertificate,
+    ) -> Result<(), String> {
+        let identity = self.client_listeners.identify(tls, certificate);
+        if self.listener().is_some_and(|it| it.sasl.is_some()) {
+            let is_revoked = tls.requires_certificate()
+                && !tls.has_own_truststore()
+                && self.client_listeners.lacks_second_factor(&identity);
+            return if is_revoked {
+                Err("no client listener trusts the certificate".to_owned())
+            } else {
+                Ok(())
+            };
         }
-        accepted
+        if let Err(why) = &identity.principal {
+            if !identity.is_accepted.contains(&true) {
+                tls.verify(certificate)
+                    .and_then(|()| tls.principal_of(certificate))
+                    .map_err(|_| why.clone())?;
+            }
+            tracing::debug!(listener = %self.listener_name, "The certificate of {peer} identifies no user: {why}");
+        }
+        self.audit(peer, "SSL", identity.principal.as_ref().map_err(String::as_str));
+        Ok(())
+    }
+
+    /// Evaluates the certificate of a connection that [`Authenticator::accept`] has returned.
+    pub(super) fn identify(&self, certificate: &ClientCertificate) -> Option<CertificateIdentity> {
+        Some(self.client_listeners.identify(self.listener()?.tls.as_ref()?, certificate))
     }
 
     /// Checks a credential with each of `servers` in turn. The audit log shows `entrance` as the mechanism of a failure.
@@ -132,40 +193,39 @@ impl Authenticator {
         servers: &[Arc<SaslServer>],
         credential: Credential<'_>,
     ) -> Result<Login, LoginError> {
-        // Requests that wait here hold no attempt, so many valid ones at once do not reach the limit.
-        let turn = self.checks.acquire().await.map_err(|_| LoginError::Limited)?;
         let source = LoginSource::new(peer.ip(), credential.account());
-        let attempt = self.limit.lock().take_attempt(source);
-        let Some(attempt) = attempt else {
-            // A signature cannot be guessed, and a refreshed token is new to the limit although its user has logged in before.
-            let checked = match credential {
-                Credential::Token(_) => self.check(servers, credential).await,
-                _ => Err("not checked, because too many logins have failed".to_owned()),
-            };
-            drop(turn);
-            match checked {
-                Ok(login) => {
-                    self.audit(peer, login.mechanism, Ok(&login.principal));
-                    return Ok(login);
+        let not_checked = || Err("not checked, because too many logins have failed".to_owned());
+        let (checked, is_limited, _turn) = if matches!(credential, Credential::Token(_)) {
+            // A token takes no turn, because its check may wait for a key server that hangs. A signature cannot be guessed, so a valid
+            // token passes whatever has failed before.
+            let checked = self.check(servers, credential).await;
+            let is_limited = checked.is_err() && self.token_limit.lock().take_attempt(source).is_none();
+            (checked, is_limited, None)
+        } else {
+            // Requests that wait here hold no attempt, so many valid ones at once do not reach the limit.
+            let turn = self.checks.acquire().await.map_err(|_| LoginError::Limited)?;
+            let attempt = self.limit.lock().take_attempt(source);
+            match attempt {
+                Some(attempt) => {
+                    let checked = self.check(servers, credential).await;
+                    (checked.inspect(|_| self.limit.lock().refund(&attempt)), false, Some(turn))
                 }
-                Err(why) => self.audit(peer, entrance, Err(&why)),
+                None => (not_checked(), true, None),
             }
-            sleep(FAILURE_DELAY).await;
-            return Err(LoginError::Limited);
         };
-        match self.check(servers, credential).await {
+        let why = match checked {
             Ok(login) => {
-                self.limit.lock().refund(&attempt);
                 self.audit(peer, login.mechanism, Ok(&login.principal));
-                Ok(login)
+                return Ok(login);
             }
-            Err(why) => {
-                self.audit(peer, entrance, Err(&why));
-                tracing::info!(listener = %self.listener_name, "Failed authentication with {peer} ({entrance}: {why})");
-                sleep(FAILURE_DELAY).await;
-                Err(LoginError::Rejected)
-            }
+            Err(why) => why,
+        };
+        self.audit(peer, entrance, Err(&why));
+        if !is_limited {
+            tracing::info!(listener = %self.listener_name, "Failed authentication with {peer} ({entrance}: {why})");
         }
+        sleep(FAILURE_DELAY).await;
+        Err(if is_limited { LoginError::Limited } else { LoginError::Rejected })
     }
 
     async fn check(&self, servers: &[Arc<SaslServer>], credential: Credential<'_>) -> Result<Login, String> {
@@ -176,7 +236,17 @@ impl Authenticator {
             Credential::Token(_) => "OAUTHBEARER is not enabled",
         }
         .to_owned();
-        for server in servers {
+        let is_own = |server: &Arc<SaslServer>| {
+            server.accepts_token()
+                && self.listener().and_then(|it| it.sasl.as_ref()).is_some_and(|it| Arc::ptr_eq(it, server))
+        };
+        let inherited = match credential {
+            Credential::Token(_) if servers.iter().any(is_own) => {
+                self.client_listeners.token_servers(self.listener_name)
+            }
+            _ => Vec::new(),
+        };
+        for server in if inherited.is_empty() { servers } else { &inherited[..] } {
             let result = match credential {
                 Credential::Token(token) if server.accepts_token() => server.check_token(token).await,
                 Credential::Password { user, password } if server.accepts_password() => {
@@ -196,5 +266,30 @@ impl Authenticator {
         let event =
             AuthenticationEvent { listener: self.listener_name, address: peer.ip(), mechanism, outcome };
         self.security.audit.authentication(&event);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn tokens_use_neither_the_turns_nor_the_attempts_of_passwords() {
+        let authenticator =
+            Authenticator::with_listeners(ClientListeners::default(), Arc::default(), Seeds::os());
+        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+        let is_limited = async |credential: Credential<'_>| {
+            let login = timeout(2 * FAILURE_DELAY, authenticator.log_in(peer, "test", &[], credential)).await;
+            matches!(login.expect("the login waits for a turn"), Err(LoginError::Limited))
+        };
+        let turns = authenticator.checks.try_acquire_many(CHECKS_MAX as u32).unwrap();
+        let mut limited_tokens = 0;
+        for number in 0..50 {
+            limited_tokens += usize::from(is_limited(Credential::Token(&number.to_string())).await);
+        }
+        drop(turns);
+        assert!(limited_tokens > 0 && !is_limited(Credential::Password { user: "a", password: "b" }).await);
     }
 }

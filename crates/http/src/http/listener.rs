@@ -13,18 +13,19 @@ use axum::extract::Request;
 use axum::response::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::access::Client;
+use super::first_head::{self, HEAD_BYTES_MAX, HeadBudget, HeadCharge, Rewound};
 use super::{Authenticator, TrustedProxies};
 use crate::config::http::HttpEndpoint;
-use crate::env::http_io::{HttpIo, HttpTimer};
+use crate::env::http_io::HttpTimer;
 use crate::env::net::BoxFuture;
 use crate::env::{Conn, Env, Listener};
+use crate::security::tls::ClientCertificate;
 
-/// The most bytes of a request line and its headers. A bearer token can have several kilobytes.
-const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// For the TLS handshake, and for the headers of each request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this a connection closes once its response is written, and after as long again in any case.
@@ -70,6 +71,7 @@ impl HttpListener {
         let (service, proxies, tasks) = (Arc::new(service), Arc::new(proxies), env.tasks.clone());
         env.tasks.spawn("HTTP listener", async move {
             let mut connections = VecDeque::<(Instant, JoinHandle<()>)>::new();
+            let heads = Arc::new(HeadBudget::default());
             loop {
                 let Ok(conn) = self.listener.accept().await else {
                     // The process is out of file descriptors, which the Kafka listeners log.
@@ -83,7 +85,8 @@ impl HttpListener {
                 {
                     oldest.abort();
                 }
-                let serving = serve(conn, Arc::clone(&service), Arc::clone(&proxies));
+                let serving =
+                    serve(conn, Arc::clone(&service), Arc::clone(&proxies), HeadCharge::new(&heads));
                 let connection = tasks.spawn("HTTP connection", async move {
                     if let Err(error) = serving.await {
                         tracing::debug!("An HTTP connection failed: {error}");
@@ -99,19 +102,45 @@ async fn serve(
     conn: Box<dyn Conn>,
     service: Arc<HttpService>,
     proxies: Arc<TrustedProxies>,
+    mut charge: HeadCharge,
 ) -> io::Result<()> {
-    let peer = conn.peer_addr()?;
-    let (conn, certificate) = timeout(HEAD_TIMEOUT, service.authenticator.accept(conn)).await??;
-    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        let client =
-            Client { peer: proxies.client_of(peer, request.headers()), certificate: certificate.clone() };
+    let (peer, evicted) = (conn.peer_addr()?, Arc::clone(&charge.evicted));
+    // The boxes keep the state of the handshake and of hyper out of a connection that waits for its first head.
+    let serving = async move {
+        let (conn, certificate) =
+            Box::pin(timeout(HEAD_TIMEOUT, service.authenticator.accept(conn))).await??;
+        let conn = timeout(HEAD_TIMEOUT, first_head::read(conn, &mut charge)).await??;
+        Box::pin(serve_requests(conn, peer, certificate, service, proxies, charge)).await
+    };
+    tokio::select! {
+        biased;
+        () = evicted.notified() => Err(io::Error::other("connections without a login have used up the memory for request headers")),
+        result = serving => result,
+    }
+}
+
+async fn serve_requests(
+    conn: Rewound,
+    peer: SocketAddr,
+    certificate: Option<ClientCertificate>,
+    service: Arc<HttpService>,
+    proxies: Arc<TrustedProxies>,
+    charge: HeadCharge,
+) -> io::Result<()> {
+    let charge = Mutex::new(Some(Arc::new(charge)));
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        let certificate = certificate.as_ref().and_then(|it| service.authenticator.identify(it));
+        let client = Client { peer: proxies.client_of(peer, request.headers()), certificate };
+        if let Some(charge) = charge.lock().take() {
+            request.extensions_mut().insert(charge);
+        }
         let response = (service.respond)(client, request.map(Body::new));
         async move { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
     // Health checks that use nc close their sending side after the request.
     builder.timer(HttpTimer).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX).half_close(true);
-    let mut connection = pin!(builder.serve_connection(HttpIo(conn), service));
+    let mut connection = pin!(builder.serve_connection(conn, service));
     if let Ok(result) = timeout(CONNECTION_LIFETIME, connection.as_mut()).await {
         return result.map_err(io::Error::other);
     }

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use super::Authenticator;
 use super::access::Client;
+use super::client_listeners::requires_certificate;
 use crate::api::Broker;
 use crate::api::operations::act_as_user::{is_secured, requires_authentication};
-use crate::config::BrokerConfig;
 use crate::config::endpoint::SecurityProtocol;
-use crate::security::sasl::SaslServer;
-use crate::security::tls::TlsContext;
-use crate::security::{ListenerSecurity, NodeSecurity, Principal};
+use crate::security::sasl::{Login, SaslServer};
+use crate::security::{NodeSecurity, Principal};
 
 pub(super) fn requires_login(broker: &Broker, authenticator: &Authenticator) -> bool {
     is_cluster_secured(broker, &authenticator.security)
@@ -28,21 +27,10 @@ fn is_cluster_secured(broker: &Broker, security: &NodeSecurity) -> bool {
     is_secured(&broker.config, security) || (!broker.config.is_broker && brokers_are_secured())
 }
 
-/// Leaves out a listener that only brokers use. Its users must not be able to log in from wherever the console is reachable.
-fn client_listeners<'a>(
-    config: &'a BrokerConfig,
-    security: &'a NodeSecurity,
-) -> impl Iterator<Item = &'a ListenerSecurity> {
-    let is_for_clients =
-        |name: &&str| config.broker_listeners.len() == 1 || *name != config.inter_broker_listener_name;
-    let names = config.broker_listeners.iter().map(|it| it.listener.as_str()).filter(is_for_clients);
-    names.filter_map(|name| security.listeners.get(name))
-}
-
 /// A controller has no client listeners, so it goes by those of the brokers.
-fn clients_use_sasl(broker: &Broker, security: &NodeSecurity) -> bool {
+fn clients_use_sasl(broker: &Broker, authenticator: &Authenticator) -> bool {
     if broker.config.is_broker {
-        return client_listeners(&broker.config, security).any(|it| it.sasl.is_some());
+        return authenticator.client_listeners.all.iter().any(|it| it.sasl.is_some());
     }
     let (image, with_sasl) =
         (broker.image(), [SecurityProtocol::SaslPlaintext as i16, SecurityProtocol::SaslSsl as i16]);
@@ -51,10 +39,6 @@ fn clients_use_sasl(broker: &Broker, security: &NodeSecurity) -> bool {
 
 fn has_own_setting(broker: &Broker, listener: &str, key: &str) -> bool {
     broker.layers.load().lookup(&format!("listener.name.{listener}.{key}")).is_some()
-}
-
-fn certificate_check(listener: &ListenerSecurity) -> Option<&TlsContext> {
-    listener.tls.as_deref().filter(|tls| tls.requires_certificate())
 }
 
 /// The credentials with which one client can log in.
@@ -74,26 +58,35 @@ impl LoginMethods {
         let accepts_http_users = security.authorizer.is_some() || !is_cluster_secured(broker, security);
         // A password alone must not replace a password and a certificate, nor the other way round. Only the HTTP listener's own
         // settings can allow that: those that it inherits were written for other listeners.
-        let listeners = || client_listeners(&broker.config, security);
+        let listeners = || authenticator.client_listeners.all.iter();
         let sets_client_auth = has_own_setting(broker, name, "ssl.client.auth");
         let accepts_password_alone = sets_client_auth
             || has_own_setting(broker, name, "sasl.enabled.mechanisms")
-            || !listeners().any(|it| it.sasl.is_some() && certificate_check(it).is_some());
+            || !listeners().any(|it| it.sasl.is_some() && requires_certificate(it));
         if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
             return LoginMethods { servers: vec![server], certificate: None };
         }
-        let has_certificate_for = |check: &TlsContext| {
-            client.certificate.is_some() && http.tls.as_ref().is_some_and(|tls| check.has_truststore_of(tls))
+        // The client listeners whose TLS handshake this client would pass.
+        let is_accepted = |at: usize| client.certificate.as_ref().is_some_and(|it| it.is_accepted[at]);
+        let reachable = || {
+            listeners()
+                .enumerate()
+                .filter(|(at, it)| !requires_certificate(it) || is_accepted(*at))
+                .map(|(_, it)| it)
         };
-        let servers = listeners()
-            .filter(|it| certificate_check(it).is_none_or(has_certificate_for))
-            .filter_map(|it| it.sasl.clone())
-            .collect();
-        let mut certificate_checks = listeners().filter(|it| it.sasl.is_none()).filter_map(certificate_check);
-        let accepts_certificate = certificate_checks.any(has_certificate_for)
-            || (accepts_http_users && (sets_client_auth || !clients_use_sasl(broker, security)));
-        let has_certificate_login = http.sasl.is_none() && accepts_certificate;
-        LoginMethods { servers, certificate: client.certificate.clone().filter(|_| has_certificate_login) }
+        let servers = reachable().filter_map(|it| it.sasl.clone()).collect();
+        let accepts_certificate = reachable().any(|it| it.sasl.is_none() && requires_certificate(it))
+            || (accepts_http_users && (sets_client_auth || !clients_use_sasl(broker, authenticator)));
+        let identity = client.certificate.as_ref().filter(|_| http.sasl.is_none() && accepts_certificate);
+        LoginMethods { servers, certificate: identity.and_then(|it| it.principal.clone().ok()) }
+    }
+
+    /// True if the client could still log in as it did for `login`. A session must not outlive the CA of a certificate that it needed.
+    pub(super) fn still_allow(&self, login: &Login) -> bool {
+        match login.is_by_certificate() {
+            true => self.certificate.as_ref() == Some(&login.principal),
+            false => !self.servers.is_empty(),
+        }
     }
 
     pub(super) fn accepts_password(&self) -> bool {

@@ -10,21 +10,21 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use hyper::body::Body as _;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::access::Client;
 use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
 use super::console::guards::{check_host, check_origin, is_local};
+use super::first_head::HeadCharge;
 use super::listener::HttpService;
 use super::login_limit::ATTEMPT_INTERVAL;
 use super::login_methods::{LoginMethods, requires_login};
+use super::registry_body::{self, SMALL_BODY_BYTES};
+use super::shared_bytes::{Owner, SharedBytes};
 use super::unsent::Unsent;
 use crate::api::Broker;
 use crate::config::schema_registry::{LISTENER_NAME, RegistryListenerSettings};
-use crate::schema_registry::rest::{self, BODY_BYTES_MAX, Caller, RestResponse, body_too_large};
+use crate::schema_registry::rest::{self, Caller, RestResponse};
 use crate::schema_registry::state::RegistryError;
 use crate::security::Principal;
 
@@ -32,11 +32,10 @@ const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const CONNECTIONS_MAX: usize = 4096;
 /// When more serializers start at once, the later ones wait instead of closing the connections of the earlier ones.
 const EVICTION_AGE_MIN: Duration = Duration::from_secs(5);
-/// Each connection may hold a body of this size outside the budgets, so that slow clients cannot block ordinary requests.
-const SMALL_BODY_BYTES: usize = 16 << 10;
-/// For all larger request bodies, and again for all larger responses.
+/// For all request bodies that are not small, and again for all such responses.
 const BUDGET_BYTES: usize = 64 << 20;
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// What one user may hold of each budget. Its oldest request may exceed that.
+const SHARE_BYTES: usize = BUDGET_BYTES / 4;
 /// A connection stays open for 30 s after its last request has begun.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -51,8 +50,8 @@ struct RegistryServer {
     broker: Arc<Broker>,
     authenticator: Arc<Authenticator>,
     settings: RegistryListenerSettings,
-    request_bytes: Semaphore,
-    unsent_bytes: Arc<Semaphore>,
+    request_bytes: Arc<SharedBytes>,
+    unsent_bytes: Arc<SharedBytes>,
 }
 
 /// The registry shares the login limits of `authenticator`.
@@ -65,8 +64,8 @@ pub fn registry_service(
         broker: Arc::clone(broker),
         authenticator: authenticator.for_listener(LISTENER_NAME),
         settings,
-        request_bytes: Semaphore::new(BUDGET_BYTES),
-        unsent_bytes: Arc::new(Semaphore::new(BUDGET_BYTES)),
+        request_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
+        unsent_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
     });
     HttpService {
         authenticator: Arc::clone(&server.authenticator),
@@ -79,9 +78,11 @@ pub fn registry_service(
 
 impl RegistryServer {
     async fn serve(self: Arc<Self>, client: Client, request: Request) -> Response {
-        let (head, mut body) = request.into_parts();
-        let result =
-            timeout(REQUEST_TIMEOUT, self.dispatch(&client, &head, &mut body)).await.unwrap_or_else(|_| {
+        let (mut head, mut body) = request.into_parts();
+        let mut owner = None;
+        let result = timeout(REQUEST_TIMEOUT, self.dispatch(&client, &mut head, &mut body, &mut owner))
+            .await
+            .unwrap_or_else(|_| {
                 let why = format!(
                     "The request timed out after {} s. A change may still take effect",
                     REQUEST_TIMEOUT.as_secs()
@@ -89,17 +90,25 @@ impl RegistryServer {
                 Err(RegistryError::new(RegistryError::TIMEOUT, why))
             });
         if result.as_ref().is_err_and(|error| ![408, RegistryError::TIMEOUT].contains(&error.code)) {
-            discard(body).await;
+            registry_body::discard(body).await;
         }
-        let (status, body) = self.charge(result.unwrap_or_else(RestResponse::from));
-        http_response(&head.headers, status, body)
+        let (status, body) =
+            self.charge(result.unwrap_or_else(RestResponse::from), owner.as_ref().unwrap_or(&None));
+        let mut response = http_response(&head.headers, status, body);
+        if owner.is_none() {
+            // Only the first head of a connection counts against the memory of clients that have not logged in.
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
     }
 
+    /// Sets `owner` once the client has passed the login.
     async fn dispatch(
         &self,
         client: &Client,
-        head: &Parts,
+        head: &mut Parts,
         body: &mut Body,
+        owner: &mut Option<Owner>,
     ) -> Result<RestResponse, RegistryError> {
         self.check_web_page(head)?;
         // Until the registry exists, the broker may not know the current users and ACLs.
@@ -113,7 +122,10 @@ impl RegistryServer {
             listener: LISTENER_NAME.into(),
             client_id: "".into(),
         };
-        let (body, _budget) = self.read_body(body).await?;
+        head.extensions.remove::<Arc<HeadCharge>>();
+        let has_logged_in = requires_login(&self.broker, &self.authenticator);
+        let owner = owner.insert(has_logged_in.then(|| Arc::clone(caller.principal.text())));
+        let (body, _reservation) = registry_body::read(body, &self.request_bytes, owner).await?;
         let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
         Ok(rest::handle(registry, caller, head.method.as_str(), target, body).await)
     }
@@ -152,14 +164,17 @@ impl RegistryServer {
 
     async fn authenticate(&self, client: &Client, headers: &HeaderMap) -> Result<Principal, RegistryError> {
         if !requires_login(&self.broker, &self.authenticator) {
-            return Ok(client.certificate.clone().unwrap_or_else(|| Principal::user("ANONYMOUS")));
+            return Ok(client.principal_without_login().unwrap_or_else(|| Principal::user("ANONYMOUS")));
         }
         if !self.settings.accepts_remote_login && !is_local(client.peer.ip(), headers) {
             return Err(RegistryError::new(403, NEEDS_TLS));
         }
         let methods = LoginMethods::of(&self.broker, &self.authenticator, client);
         if methods.is_empty() {
-            return Err(RegistryError::new(403, NO_METHOD));
+            let rejection = client.certificate.as_ref().and_then(|it| it.principal.as_ref().err());
+            let why =
+                rejection.map_or_else(|| NO_METHOD.to_owned(), |why| format!("Authentication failed: {why}"));
+            return Err(RegistryError::new(403, why));
         }
         let authorization = headers.get(header::AUTHORIZATION).filter(|_| !methods.servers.is_empty());
         if let (None, Some(principal)) = (authorization, methods.certificate) {
@@ -178,59 +193,18 @@ impl RegistryServer {
         })
     }
 
-    async fn read_body(
-        &self,
-        body: &mut Body,
-    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), RegistryError> {
-        let bytes_max = body.size_hint().exact().unwrap_or(BODY_BYTES_MAX as u64);
-        let (mut bytes, mut budget, mut deadline) = (Vec::new(), None, Instant::now() + BODY_TIMEOUT);
-        let too_slow = |_| {
-            RegistryError::new(
-                408,
-                format!("The request body did not arrive within {} s", BODY_TIMEOUT.as_secs()),
-            )
-        };
-        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(too_slow)? {
-            let frame = frame.map_err(|_| RegistryError::new(400, "The request body is incomplete"))?;
-            let data = frame.into_data().unwrap_or_default();
-            let length = bytes.len() + data.len();
-            if bytes_max.max(length as u64) > BODY_BYTES_MAX as u64 {
-                return Err(body_too_large(BODY_BYTES_MAX));
-            }
-            if length > SMALL_BODY_BYTES && budget.is_none() {
-                // All at once, because requests that each hold a part of the budget could wait for each other.
-                budget = self.request_bytes.acquire_many(bytes_max as u32).await.ok();
-                bytes.reserve_exact(bytes_max as usize - bytes.len());
-                deadline = Instant::now() + BODY_TIMEOUT;
-            }
-            bytes.extend_from_slice(&data);
-        }
-        Ok((bytes.into(), budget))
-    }
-
     /// Counts a response against the budget until it is written. Waiting for the budget would hold the memory anyway.
-    fn charge(&self, RestResponse { status, mut body }: RestResponse) -> (u16, Bytes) {
+    fn charge(&self, RestResponse { status, mut body }: RestResponse, owner: &Owner) -> (u16, Bytes) {
         if body.len() <= SMALL_BODY_BYTES {
             return (status, body.into());
         }
         body.shrink_to_fit();
-        match Arc::clone(&self.unsent_bytes).try_acquire_many_owned(body.len().min(BUDGET_BYTES) as u32) {
-            Ok(budget) => (status, Bytes::from_owner(Unsent { body, _budget: budget })),
-            Err(_) => self.charge(
-                RegistryError::new(503, "Too many large responses are waiting for slow clients. Try again")
-                    .into(),
-            ),
+        let mut reservation = self.unsent_bytes.reservation(owner);
+        if reservation.try_grow(body.len()) {
+            return (status, Bytes::from_owner(Unsent { body, _budget: reservation }));
         }
-    }
-}
-
-/// Reads the rest of a rejected body. Closing the connection instead would reset it before the client has read the error.
-async fn discard(mut body: Body) {
-    let (deadline, mut bytes) = (Instant::now() + Duration::from_secs(2), 0);
-    while bytes <= 4 * BODY_BYTES_MAX
-        && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
-    {
-        bytes += frame.data_ref().map_or(0, Bytes::len);
+        let why = "Too many large responses are waiting for slow clients. Try again";
+        self.charge(RegistryError::new(503, why).into(), owner)
     }
 }
 

@@ -28,7 +28,7 @@ impl Monitoring {
         setup: &Setup,
         security: &Arc<NodeSecurity>,
     ) -> Result<Monitoring, NodeError> {
-        let authenticator = Authenticator::new(Arc::clone(security), env.seeds.clone());
+        let authenticator = Authenticator::new(setup, Arc::clone(security), env.seeds.clone());
         let Some(settings) = settings(setup)? else {
             return Ok(Monitoring { monitor: None, console: None, authenticator });
         };

@@ -8,9 +8,11 @@ use crate::config::schema_registry::has_listener;
 use crate::env::Env;
 use crate::schema_registry::{RegistryCluster, SchemaRegistry};
 
-pub(super) fn attach(env: &Env, broker: &Broker) {
+pub(super) fn attach(env: &Env, broker: &Broker, has_authorizer: bool) {
     let cluster = RegistryCluster {
         config: Arc::clone(&broker.config),
+        cluster_id: Arc::clone(&broker.cluster_id),
+        has_authorizer,
         accepts_writes: has_listener(&broker.layers.load()),
         cache_bytes: broker.layers.load().memory_budgets().bytes(Budget::SchemaCache),
         metadata: broker.quorum.publisher().clone(),

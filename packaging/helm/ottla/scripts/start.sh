@@ -52,6 +52,13 @@ if [[ -d /etc/ottla/tls ]]; then
     while sleep 5; do write_keystore || true; done &
 fi
 
-exec ottla start --config /etc/ottla/config/server.properties "${options[@]}" \
+# Secret settings are in a Secret of their own. /tmp is in memory.
+config=/etc/ottla/config/server.properties
+if [[ -d /etc/ottla/secret-config ]]; then
+    (umask 077 && awk 1 "$config" /etc/ottla/secret-config/server.properties >/tmp/server.properties)
+    config=/tmp/server.properties
+fi
+
+exec ottla start --config "$config" "${options[@]}" \
     --override "node.id=$id" --override "process.roles=${roles#,}" \
     --override "listeners=${listeners#,}" --override "advertised.listeners=${advertised#,}"

@@ -59,9 +59,28 @@ remote.storage.{{ $key }}={{ $value }}
 {{- end }}
 {{- end }}
 {{- end }}
+{{- include "ottla.configLines" (list . false) }}
+{{- end }}
+
+{{/* The settings of `config` that go into a Secret. scripts/start.sh appends them to the others. */}}
+{{- define "ottla.secretProperties" -}}
+{{- include "ottla.configLines" (list . true) | trimPrefix "\n" }}
+{{- end }}
+
+{{/*
+Takes the root context, and whether to render the secret settings of `config` or the others. A setting works in either place, so the
+pattern is wide. A value that is only a reference to a variable holds no secret.
+*/}}
+{{- define "ottla.configLines" -}}
+{{- $wantsSecrets := last . }}
+{{- $secretKey := `(?i)passw|passphrase|secret|jaas|credential|certificate|signature|(key|token)([._-]id)?$|connection\.string|user\.info|^rsm\.config\.|^remote\.storage\.option\.` }}
+{{- range $key, $value := (first .).Values.config }}
 {{- /* JSON has the escapes of a properties file, and prints 604800000 where a template prints 6.048e+08. */}}
-{{- range $key, $value := .Values.config }}
-{{ $key }}={{ toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
+{{- $text := toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
+{{- $looksSecret := or (regexMatch $secretKey $key) (regexMatch `://[^/]*@|PRIVATE KEY` $text) }}
+{{- if eq $wantsSecrets (and $looksSecret (not (regexMatch `^\$\{env:SECRET_\w*\}$` $text))) }}
+{{ $key }}={{ $text }}
+{{- end }}
 {{- end }}
 {{- end }}
 

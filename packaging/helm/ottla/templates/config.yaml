@@ -13,6 +13,15 @@ metadata:
 data:
   server.properties: |
     {{- include "ottla.serverProperties" . | nindent 4 }}
+{{- with include "ottla.secretProperties" . }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "ottla.metadata" (list $ "-secret-config") | nindent 2 }}
+data:
+  server.properties: {{ b64enc . | quote }}
+{{- end }}
 {{- with .Values.apply.resources }}
 ---
 apiVersion: v1

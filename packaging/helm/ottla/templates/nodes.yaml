@@ -3,6 +3,7 @@
 {{- if .Values.controllers.dedicated }}
 {{- $_ := set $pools "controller" .Values.controllers }}
 {{- end }}
+{{- $secretProperties := include "ottla.secretProperties" . }}
 {{- range $component, $pool := $pools }}
 {{- with $ }}
 {{- $name := include "ottla.name" . }}
@@ -52,6 +53,10 @@ spec:
         {{- merge (dict "ottla/node" "true") $labels .Values.podLabels (include "ottla.podLabels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
         {{- $checksum := dict "checksum/config" (include "ottla.serverProperties" . | sha256sum) }}
+        {{- if $secretProperties }}
+        {{- /* Whoever may read pods could test guesses against a fast hash. This function is scrypt with a salt. */}}
+        {{- $_ := set $checksum "checksum/secret-config" (derivePassword 1 "maximum" $secretProperties (include "ottla.clusterId" .) "checksum" | sha256sum) }}
+        {{- end }}
         {{- merge $checksum .Values.podAnnotations (dict "linkerd.io/inject" "disabled") | toYaml | nindent 8 }}
     spec:
       {{- include "ottla.podSpec" . | nindent 6 }}
@@ -161,6 +166,9 @@ spec:
             - {name: data, mountPath: /var/lib/ottla}
             - {name: tmp, mountPath: /tmp}
             - {name: config, mountPath: /etc/ottla/config, readOnly: true}
+            {{- if $secretProperties }}
+            - {name: ottla-secret-config, mountPath: /etc/ottla/secret-config, readOnly: true}
+            {{- end }}
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/ottla/tls, readOnly: true}
             {{- end }}
@@ -172,6 +180,10 @@ spec:
           emptyDir: {medium: Memory, sizeLimit: 64Mi}
         - name: config
           configMap: {name: {{ $name }}-config}
+        {{- if $secretProperties }}
+        - name: ottla-secret-config
+          secret: {secretName: {{ $name }}-secret-config}
+        {{- end }}
         {{- with .Values.tls.secretName }}
         - name: tls
           secret: {secretName: {{ quote . }}}

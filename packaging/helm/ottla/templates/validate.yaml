@@ -28,6 +28,11 @@
   {{- if and (not .tieredStorage.url) (compact (values .tieredStorage)) }}
     {{- fail "Set tieredStorage.url, or the other tieredStorage values have no effect" }}
   {{- end }}
+  {{- range $key, $url := pick .tieredStorage "url" "endpoint" }}
+    {{- if regexMatch "://[^/@]*:[^/@]*@" (toString $url) }}
+      {{- fail (printf "The credentials in tieredStorage.%s would be stored in a ConfigMap. Use tieredStorage.secretName" $key) }}
+    {{- end }}
+  {{- end }}
   {{- if and .monitoring.serviceMonitor.enabled .sasl.secretName (not .monitoring.serviceMonitor.secretName) }}
     {{- fail "Set monitoring.serviceMonitor.secretName: with SASL, /metrics needs a login" }}
   {{- end }}

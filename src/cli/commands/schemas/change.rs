@@ -37,6 +37,7 @@ pub(super) async fn delete(
     permanent: bool,
     confirmation: Confirmation,
 ) -> Result<(), AdminError> {
+    client.check_not_alias(subject).await?;
     let mut versions = client.versions(subject, permanent).await?;
     let live = if_found(client.versions(subject, false).await)?.unwrap_or_default();
     // `latest` is resolved once: after the soft deletion it would name the version before.
@@ -86,7 +87,13 @@ pub(super) async fn setting(
     let value = if let Some(value) = &args.set {
         let value =
             value.trim().to_ascii_uppercase().replace('-', if setting == Setting::Mode { "" } else { "_" });
+        let purges = setting == Setting::Mode && value == "IMPORT" && !force;
+        let before = if purges { client.subjects(true).await? } else { Vec::new() };
         client.set(setting, subject, &value, force).await?;
+        let after = if before.is_empty() { Vec::new() } else { client.subjects(true).await? };
+        for name in before.iter().filter(|it| after.binary_search(it).is_err()) {
+            out.note(&format!("Entering IMPORT permanently deleted the soft-deleted subject {name}"));
+        }
         value
     } else {
         if args.reset {

@@ -14,23 +14,34 @@ const URL_KEY: &str = "schema.registry.url";
 const RETRY_TIME_MAX: Duration = Duration::from_secs(8);
 
 pub(super) async fn client(cx: &Context<'_>, args: &RegistryArgs) -> Result<SchemaClient, AdminError> {
+    client_at(cx, args.schema_registry.as_deref()).await
+}
+
+/// Without `url`, the client properties decide.
+pub(super) async fn client_at(cx: &Context<'_>, url: Option<&str>) -> Result<SchemaClient, AdminError> {
     let mut connection = cx.connection.clone();
-    connection.command_property.extend(args.schema_registry.iter().map(|url| format!("{URL_KEY}={url}")));
+    connection.command_property.extend(url.map(|url| format!("{URL_KEY}={url}")));
     // The credentials of the default profile must not be sent to another registry.
     connection.skips_default_profile =
         connection.command_property.iter().any(|it| it.trim_start().starts_with(URL_KEY));
     let mut settings = registry_settings(&Context { connection: &connection, ..*cx }.settings()?);
     let retry_time = settings.timeout()?.min(RETRY_TIME_MAX);
-    if settings.get("url").is_none() && args.schema_registry.is_none() {
-        let client = cx.connect().await?;
-        // The client learns the other brokers now, because the bootstrap server may fail before a consumer meets a new schema.
-        client.broker_ids().await?;
-        return Ok(SchemaClient::new(Box::new(client), retry_time));
+    if settings.get("url").is_none() && url.is_none() {
+        return cluster_client(cx).await;
     }
     settings.props.insert("security.protocol".to_owned(), "SSL".to_owned());
     client_properties::translate_tls(cx.env, &mut settings)
         .map_err(|why| AdminError::Usage(format!("Invalid schema.registry.ssl settings: {why}")))?;
     Ok(SchemaClient::new(Box::new(HttpTransport::new(cx.env, &settings)?), retry_time))
+}
+
+/// The cluster's own registry, even if the client properties name another.
+pub(super) async fn cluster_client(cx: &Context<'_>) -> Result<SchemaClient, AdminError> {
+    let retry_time = cx.settings()?.timeout()?.min(RETRY_TIME_MAX);
+    let client = cx.connect().await?;
+    // The client learns the other brokers now, because the bootstrap server may fail before a consumer meets a new schema.
+    client.broker_ids().await?;
+    Ok(SchemaClient::new(Box::new(client), retry_time))
 }
 
 pub(in crate::cli::commands) async fn decoder(

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::document::{SchemaDocument, SchemaEntry, number, string};
 use super::subject;
 use super::transport::{Transport, malformed};
-use crate::admin::AdminError;
+use crate::admin::{AdminError, KafkaError};
 use crate::schema_format::framing::SchemaRef;
 use crate::types::ErrorCode;
 
@@ -35,7 +35,7 @@ impl Setting {
 }
 
 /// Rejects the names that vanish from a URL's path: a request for one subject would then change the whole registry.
-fn segment(subject: &str) -> Result<String, AdminError> {
+pub(super) fn segment(subject: &str) -> Result<String, AdminError> {
     if matches!(subject.trim(), "" | "." | "..") {
         return Err(AdminError::Usage(format!(
             "Invalid subject \"{subject}\": use a name such as orders-value"
@@ -67,7 +67,7 @@ impl SchemaClient {
         SchemaClient { transport, retry_time }
     }
 
-    async fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, AdminError> {
+    pub(super) async fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, AdminError> {
         let deadline = Instant::now() + self.retry_time;
         loop {
             match self.transport.send(method, path, body).await {
@@ -165,7 +165,29 @@ impl SchemaClient {
         Ok(messages.unwrap_or_else(|| vec!["The registry reports no reason".to_owned()]))
     }
 
-    /// Deletes one version, or else the subject. A permanent deletion must follow a soft one.
+    /// Fails if `subject` is an alias, whose deletion would delete another subject.
+    pub async fn check_not_alias(&self, subject: &str) -> Result<(), AdminError> {
+        let encoded = segment(subject)?;
+        let alias = match if_found(self.call("GET", &format!("/config/{encoded}"), "").await) {
+            Ok(config) => config.and_then(|it| string(&it["alias"])).filter(|it| !it.is_empty()),
+            // Our registry also tells a user who may not read the config.
+            Err(AdminError::Kafka(error)) if error.code == ErrorCode::TopicAuthorizationFailed => {
+                if_found(
+                    self.call("GET", &format!("/subjects/{encoded}/versions?followAlias=false"), "").await,
+                )?;
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        let Some(target) = alias else { return Ok(()) };
+        let target = subject::qualified(subject::context(subject), &target);
+        let why = format!(
+            "Subject {subject} is an alias of subject {target}. Name that subject, or remove the alias"
+        );
+        Err(KafkaError::new(ErrorCode::InvalidRequest, why).into())
+    }
+
+    /// Deletes one version, or else the subject. A permanent deletion must follow a soft one. Our registry rejects an alias.
     pub async fn delete(
         &self,
         subject: &str,
@@ -173,9 +195,13 @@ impl SchemaClient {
         permanent: bool,
     ) -> Result<(), AdminError> {
         let version = version.map_or_else(String::new, |it| format!("/versions/{it}"));
-        self.call("DELETE", &format!("/subjects/{}{version}?permanent={permanent}", segment(subject)?), "")
-            .await
-            .map(drop)
+        self.call(
+            "DELETE",
+            &format!("/subjects/{}{version}?permanent={permanent}&followAlias=false", segment(subject)?),
+            "",
+        )
+        .await
+        .map(drop)
     }
 
     /// The value in effect, which a subject may inherit.

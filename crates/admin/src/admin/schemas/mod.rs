@@ -12,6 +12,9 @@ mod references;
 #[cfg(test)]
 mod schemas_test;
 pub mod subject;
+pub mod takeover;
+#[cfg(test)]
+mod takeover_test;
 mod transport;
 
 pub use client::{SchemaClient, Setting, if_found};

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::Produce;
 use super::produce::{PendingValidation, Validated};
 use crate::api::rejections::record_validation;
-use crate::api::{ConnectionInfo, RequestContext};
+use crate::api::{ConnectionInfo, RequestContext, Served};
 use crate::config::schema_validation::SchemaValidation;
 use crate::replica::{AppendError, Partition, Traffic};
 use crate::schema::api::produce_response::PartitionProduceResponse;
@@ -16,6 +17,7 @@ use crate::schema::messages::list_rejections::{
 };
 use crate::schema::mirror::TopicState;
 use crate::schema_registry::SCHEMAS_TOPIC;
+use crate::schema_registry::rest::{Caller, belongs_to_topic};
 use crate::schema_registry::validation::{BatchCheck, Findings, Pass};
 use crate::telemetry::text::shortened;
 use crate::types::{ErrorCode, Ms};
@@ -102,8 +104,10 @@ impl PendingBatch {
             return Ok(plan);
         }
         self.count(&findings, plan.records as u64);
-        if let Some(message) = findings.message() {
-            let records = findings.violations.into_iter().map(|(index, why)| (index, Some(why))).collect();
+        if let Some(message) = self.message(&findings) {
+            let (state, producer) = (self.check.registry.snapshot().unwrap_or_default(), self.producer());
+            let violations = findings.described(&state, &|it| producer.may_read(it));
+            let records = violations.into_iter().map(|(index, why)| (index, Some(why))).collect();
             return Err(AppendError { message: Some(message), records, ..ErrorCode::InvalidRecord.into() });
         }
         let Err(cause) = completed else { return Ok(plan) };
@@ -113,6 +117,24 @@ impl PendingBatch {
             message: Some(format!("{REGISTRY_FAILURE}: {cause}")),
             ..ErrorCode::NotEnoughReplicas.into()
         })
+    }
+
+    /// `ottla explain` shows this text to the topic's owner, so under ACLs it quotes only the topic's own schemas.
+    fn message(&self, findings: &Findings) -> Option<String> {
+        let (state, name) = (self.check.registry.snapshot().unwrap_or_default(), self.check.partition.name());
+        let is_open = self.connection.security.authorizer.is_none();
+        findings.message(&state, &|it| is_open || belongs_to_topic(it, &name.topic))
+    }
+
+    fn producer(&self) -> Caller {
+        Caller {
+            security: Arc::clone(&self.connection.security),
+            principal: self.connection.principal().clone(),
+            address: self.connection.peer.ip().to_canonical(),
+            api_key: Produce::KEY,
+            listener: Arc::clone(&self.connection.listener.name),
+            client_id: self.client_id.as_str().into(),
+        }
     }
 
     /// Leaves whatever would delay the producer to a background task.
@@ -136,7 +158,7 @@ impl PendingBatch {
 
     fn publish(&self, findings: &Findings, records: u64, completed: Result<(), String>) {
         let unchecked = self.count(findings, records);
-        if let Some(message) = findings.message() {
+        if let Some(message) = self.message(findings) {
             self.record(SCHEMA_VIOLATION, findings.invalid, &message);
         }
         if let Err(cause) = completed {

@@ -31,7 +31,13 @@ impl Api for Heartbeat {
                     instance_id: kept_option(request.group_instance_id.as_ref()),
                 });
                 match ask(cx, &request.group_id, command).await {
-                    Ok(Reply::Heartbeat(error)) => error,
+                    Ok(Reply::Heartbeat(error)) => {
+                        #[cfg(feature = "schema-registry")]
+                        if matches!(error, ErrorCode::None | ErrorCode::RebalanceInProgress) {
+                            super::outside_registry::on_heartbeat(cx, &request.group_id);
+                        }
+                        error
+                    }
                     Ok(other) => mismatched(&other),
                     // Sessions begin when loading ends; until then everybody is taken to be alive.
                     Err(Refused::Loading) => ErrorCode::None,

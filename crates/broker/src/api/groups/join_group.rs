@@ -53,6 +53,8 @@ impl Api for JoinGroup {
             );
             return answer(cx, Joined::error(ErrorCode::InvalidSessionTimeout, member));
         }
+        #[cfg(feature = "schema-registry")]
+        super::outside_registry::on_join(cx, &request.group_id, &request.protocol_type);
         let group = kept(&request.group_id);
         let join = Join {
             group: Arc::clone(&group),

@@ -18,6 +18,8 @@ pub mod mirror_groups;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
+#[cfg(feature = "schema-registry")]
+mod outside_registry;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;

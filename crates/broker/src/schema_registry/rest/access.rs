@@ -1,10 +1,9 @@
 //! Authorizes subjects with the ACLs of topics. `docs/reference/acls.md` has the rules.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::schema_registry::state::{RegistryError, RegistryState, SchemaVersion, split_subject};
+use crate::schema_registry::state::{Reference, RegistryError, RegistryState, SchemaVersion, split_subject};
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
 use crate::security::{NodeSecurity, Principal};
@@ -12,9 +11,10 @@ use crate::telemetry::text::{escaped, shortened};
 
 /// The scope of the whole registry, which the ACLs of the cluster cover.
 pub(super) const GLOBAL_SCOPE: &str = "";
-const DENIED: i32 = 40301;
+pub(super) const DENIED: i32 = 40301;
 
 /// An authenticated client.
+#[derive(Clone)]
 pub struct Caller {
     pub security: Arc<NodeSecurity>,
     pub principal: Principal,
@@ -29,17 +29,21 @@ pub struct Caller {
 pub(super) struct Denial {
     operation: Operation,
     scope: String,
-    /// The request has only an id, and the response must not reveal its subject.
-    is_by_id: bool,
+    /// Stands for the subject in the response, if the request does not name it.
+    description: Option<&'static str>,
 }
 
 impl Denial {
     pub(super) fn new(operation: Operation, scope: &str) -> Denial {
-        Denial { operation, scope: scope.to_owned(), is_by_id: false }
+        Denial { operation, scope: scope.to_owned(), description: None }
     }
 
     pub(super) fn by_id(version: &SchemaVersion) -> Denial {
-        Denial { is_by_id: true, ..Denial::new(Operation::Read, &version.subject) }
+        Denial::new(Operation::Read, &version.subject).described_as("a subject that has this schema")
+    }
+
+    pub(super) fn described_as(self, description: &'static str) -> Denial {
+        Denial { description: Some(description), ..self }
     }
 }
 
@@ -50,6 +54,10 @@ fn resource_of(scope: &str) -> Resource<'_> {
             Resource::Topic(name.strip_suffix("-key").or_else(|| name.strip_suffix("-value")).unwrap_or(name))
         }
     }
+}
+
+pub(crate) fn belongs_to_topic(subject: &str, topic: &str) -> bool {
+    matches!(resource_of(subject), Resource::Topic(own) if own == topic)
 }
 
 impl Caller {
@@ -72,7 +80,7 @@ impl Caller {
     }
 
     /// Producers fetch schemas too.
-    pub(super) fn may_read(&self, subject: &str) -> bool {
+    pub(crate) fn may_read(&self, subject: &str) -> bool {
         self.may(Operation::Read, subject) || self.may(Operation::Write, subject)
     }
 
@@ -80,22 +88,25 @@ impl Caller {
         if self.may_read(subject) { Ok(()) } else { Err(Denial::new(Operation::Read, subject)) }
     }
 
-    /// Returns a test of whether a version is readable, which remembers the referrers that it has visited.
-    /// A schema is useless without those that it references, so a readable referrer counts too.
-    pub(super) fn version_filter(&self, state: &RegistryState) -> impl FnMut(&SchemaVersion) -> bool {
-        let mut verdicts = BTreeMap::new();
-        move |version: &SchemaVersion| {
-            self.may_read(&version.subject)
-                || state.is_referenced_by(version, &mut verdicts, &|it| self.may_read(&it.subject))
+    /// Requires the right to read every schema that these references lead to.
+    pub(super) fn require_references(
+        &self,
+        state: &RegistryState,
+        referrer: &str,
+        references: &[Reference],
+    ) -> Result<(), Denial> {
+        if self.security.authorizer.is_none() {
+            return Ok(());
         }
+        state.referenced_subjects(referrer, references).iter().try_for_each(|it| self.require_read(it))
     }
 
     /// Logs a denial, and returns its error.
     pub(super) fn enforce(&self, denial: &Denial) -> RegistryError {
         self.authorize(denial.operation, &denial.scope, Purpose::Enforce);
-        let resource = match resource_of(&denial.scope) {
-            _ if denial.is_by_id => "the topic of a subject that has this schema".to_owned(),
-            Resource::Topic(topic) => format!("topic {}", shortened(topic, 300)),
+        let resource = match (denial.description, resource_of(&denial.scope)) {
+            (Some(subject), _) => format!("the topic of {subject}"),
+            (None, Resource::Topic(topic)) => format!("topic {}", shortened(topic, 300)),
             _ => "the cluster".to_owned(),
         };
         let operation =

@@ -4,6 +4,9 @@
 //! and submits the command.
 
 mod access;
+mod admission;
+mod alias;
+mod parser;
 mod request;
 mod response;
 mod routes;
@@ -17,18 +20,21 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 pub use self::access::Caller;
+pub(crate) use self::access::belongs_to_topic;
 use self::request::RestRequest;
 pub use self::request::{BODY_BYTES_MAX, body_too_large};
 pub use self::response::RestResponse;
 use self::response::{HandlerResult, Outcome, RestError};
 use self::routes::{Consistency, Cost};
 use super::SchemaRegistry;
+use super::service::Tenant;
 use super::state::{Command, CommandResult, RegistryError, RegistryState};
 
 /// A request and its sender.
 struct RestCall {
     registry: Arc<SchemaRegistry>,
     caller: Caller,
+    tenant: Tenant,
     request: RestRequest,
 }
 
@@ -39,13 +45,18 @@ pub async fn handle(
     path_and_query: &str,
     body: Bytes,
 ) -> RestResponse {
+    let tenant = Tenant::new(&caller.principal, &caller.client_id, &caller.security.quotas);
     let call = match RestRequest::parse(method, path_and_query, body) {
-        Ok(request) => Arc::new(RestCall { registry: Arc::clone(registry), caller, request }),
+        Ok(request) => Arc::new(RestCall { registry: Arc::clone(registry), caller, tenant, request }),
         Err(error) => return error.into(),
     };
-    match call.evaluate().await {
-        Ok(Outcome::Respond(response)) => response,
-        Ok(Outcome::Submit(command)) => call.write(*command).await.unwrap_or_else(RestResponse::from),
+    let response = match call.evaluate().await {
+        Ok(Outcome::Respond(response)) => Ok(response),
+        Ok(Outcome::Submit(command)) => Box::pin(call.write(*command)).await,
+        Err(error) => Err(error),
+    };
+    match response {
+        Ok(response) => response,
         Err(RestError::Registry(error)) => error.into(),
         Err(RestError::Denied(denial)) => call.caller.enforce(&denial).into(),
     }
@@ -85,7 +96,7 @@ impl RestCall {
     async fn run(self: &Arc<Self>, state: Arc<RegistryState>) -> HandlerResult {
         let route = self.request.route;
         let is_cheap = route.cost == Cost::Cheap && self.request.print_style().is_none();
-        // Authorizing a version can scan all versions that share its id or reference it.
+        // Authorizing a version can scan all versions that share its id.
         if is_cheap
             && (route.consistency == Consistency::Stateless || self.caller.security.authorizer.is_none())
         {
@@ -94,25 +105,35 @@ impl RestCall {
         let call = Arc::clone(self);
         let job = move || (route.handler)(&call, &state);
         if is_cheap {
-            self.registry.compute_for_lookup(job).await?
+            self.registry.compute_for_lookup(&self.tenant, job).await?
         } else {
-            self.registry.compute(job).await?
+            self.registry.compute(&self.tenant, job).await?
         }
     }
 
-    async fn write(self: &Arc<Self>, command: Command) -> Result<RestResponse, RegistryError> {
-        let needs_printing =
-            matches!(command, Command::Register { .. }) && self.request.print_style().is_some();
+    async fn write(self: &Arc<Self>, command: Command) -> Result<RestResponse, RestError> {
+        let command = self.admit(command).await?;
+        let is_registration = matches!(command, Command::Register { .. });
+        let needs_printing = is_registration && self.request.print_style().is_some();
         let (call, (sender, receiver)) = (Arc::clone(self), oneshot::channel());
         // In its own task, so that a client cannot avoid the audit event by closing its connection.
         self.registry.env.tasks.spawn("schema registry write", async move {
             let change = describe_change(&command);
-            let result = call.registry.submit(command).await;
+            let result = call.registry.submit(&call.caller.principal, command).await;
             call.caller.audit_change(describe_result(&result).map(|suffix| change + &suffix));
             drop(sender.send(result));
         });
         let stopped = |_| RegistryError::new(RegistryError::STORE, "The broker is shutting down");
-        let result = receiver.await.map_err(stopped)??;
+        let result = match receiver.await.map_err(stopped)? {
+            // The leader may have compared the schema with a newer version, and quotes its references whatever the caller may read.
+            Err(error)
+                if is_registration
+                    && [RegistryError::INCOMPATIBLE, RegistryError::INVALID_SCHEMA].contains(&error.code) =>
+            {
+                return Err(self.evaluate().await.err().unwrap_or(error.into()));
+            }
+            result => result?,
+        };
         let printed = if needs_printing { self.local_hit().await } else { None };
         Ok(printed.unwrap_or_else(|| RestResponse::json(&result)))
     }
@@ -124,6 +145,7 @@ fn describe_change(command: &Command) -> String {
         if scope.is_empty() { "schema registry".to_owned() } else { format!("subject {scope}") }
     };
     match command {
+        Command::Register { subject, force: true, .. } => format!("subject {subject} registered by force"),
         Command::Register { subject, .. } => format!("subject {subject} registered"),
         Command::DeleteVersion { subject, permanent, .. } => {
             format!("subject {subject} {} version", deleted(permanent))
@@ -135,6 +157,7 @@ fn describe_change(command: &Command) -> String {
         Command::DeleteConfig { scope } => format!("{} config deleted", named(scope)),
         Command::SetMode { scope, .. } => format!("{} mode set", named(scope)),
         Command::DeleteMode { scope } => format!("{} mode deleted", named(scope)),
+        Command::DeleteModes { scope } => format!("{} modes deleted recursively", named(scope)),
     }
 }
 

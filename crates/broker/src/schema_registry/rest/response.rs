@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 use super::RestCall;
 use super::access::Denial;
 use crate::schema_format::{PrintStyle, SchemaType};
-use crate::schema_registry::state::{
-    Command, JsonObject, RegistryError, RegistryState, SchemaParser, SchemaVersion,
-};
+use crate::schema_registry::state::{Command, JsonObject, RegistryError, RegistryState, SchemaVersion};
 
 const LIST_BYTES_MAX: usize = 32 << 20;
 
@@ -77,10 +75,6 @@ pub(super) fn respond_with_list(items: &mut dyn Iterator<Item = Value>) -> Handl
 }
 
 impl RestCall {
-    pub(super) fn parser(&self) -> &dyn SchemaParser {
-        &**self.registry.cache()
-    }
-
     /// Responds with the items that `offset` and `limit` select.
     pub(super) fn respond_with_page(&self, items: &mut dyn Iterator<Item = Value>) -> HandlerResult {
         let (offset, limit) = self.request.page()?;
@@ -96,7 +90,7 @@ impl RestCall {
         &self,
         state: &RegistryState,
         version: &SchemaVersion,
-    ) -> Result<JsonObject, RegistryError> {
+    ) -> Result<JsonObject, RestError> {
         let mut entry = version.to_json();
         if let Some(text) = self.printed(state, version)? {
             entry.insert("schema".to_owned(), text.into());
@@ -105,15 +99,11 @@ impl RestCall {
     }
 
     /// The schema in the requested `format`. `None` stands for the stored text, which is served even if it does not parse.
-    fn printed(
-        &self,
-        state: &RegistryState,
-        version: &SchemaVersion,
-    ) -> Result<Option<String>, RegistryError> {
+    fn printed(&self, state: &RegistryState, version: &SchemaVersion) -> Result<Option<String>, RestError> {
         match (self.request.print_style(), version.schema.schema_type) {
             (Some(style @ PrintStyle::Serialized), SchemaType::Protobuf)
             | (Some(style @ PrintStyle::Resolved), SchemaType::Avro) => {
-                Ok(Some(self.parser().parse_stored(state, version)?.print(style)))
+                self.with_parser(|parser| Ok(Some(parser.parse_stored(state, version)?.print(style))))
             }
             _ => Ok(None),
         }

@@ -81,12 +81,14 @@ static ROUTES: &[Route] = &[
     route("DELETE", "config/{subject}", Stateless, Cheap, settings::delete_config),
     route("GET", "mode", Available, Cheap, settings::get_mode),
     route("PUT", "mode", Stateless, Cheap, settings::set_mode),
-    route("DELETE", "mode", Stateless, Cheap, settings::delete_mode),
+    route("DELETE", "mode", Current, Expensive, settings::delete_mode),
     route("GET", "mode/{subject}", Available, Cheap, settings::get_mode),
     route("PUT", "mode/{subject}", Stateless, Cheap, settings::set_mode),
-    route("DELETE", "mode/{subject}", Stateless, Cheap, settings::delete_mode),
+    route("DELETE", "mode/{subject}", Current, Expensive, settings::delete_mode),
     route("GET", "contexts", Current, Expensive, settings::list_contexts),
     route("DELETE", "contexts/{context}", Current, Cheap, settings::delete_context),
+    route("GET", "v1/metadata/id", Stateless, Cheap, settings::get_cluster_id),
+    route("GET", "v1/metadata/version", Stateless, Cheap, |_, _| respond(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "unknown"}))),
     // Serializers ask for a topic's associations first, and fall back to its name if there are none.
     route("GET", "associations/resources/{namespace}/{name}", Stateless, Cheap, |_, _| respond(json!([]))),
 ];

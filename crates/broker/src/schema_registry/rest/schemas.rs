@@ -66,8 +66,7 @@ fn find(call: &RestCall, state: &RegistryState) -> Result<Arc<SchemaVersion>, Re
         .or_else(|| state.subject_version_with_guid(&subject, requested_guid(call)?));
     let mut versions = preferred.into_iter().chain(usages(call, state, &subject)).peekable();
     let first = *versions.peek().ok_or_else(RegistryError::schema_not_found)?;
-    let mut is_readable = call.caller.version_filter(state);
-    let readable = versions.find(|it| is_readable(it));
+    let readable = versions.find(|it| call.caller.may_read(&it.subject));
     Ok(Arc::clone(readable.ok_or_else(|| Denial::by_id(first))?))
 }
 

@@ -7,16 +7,29 @@ use super::request::context_name;
 use super::response::{HandlerResult, Outcome, respond, submit};
 use super::{RestCall, RestResponse};
 use crate::schema_registry::state::{
-    Command, DEFAULT_CONTEXT, Deleted, JsonObject, Mode, RegistryError, RegistryState, qualify,
+    BoundedJson, Command, DEFAULT_CONTEXT, Deleted, JsonObject, Mode, RegistryError, RegistryState, qualify,
 };
 use crate::security::acl::Operation;
 
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// One level more than the metadata that it may hold.
+const SETTINGS_DEPTH_MAX: usize = 9;
 const CONTEXT_NOT_EMPTY: i32 = 42211;
 
 fn authorized_scope(call: &RestCall, operation: Operation) -> Result<String, Denial> {
     let scope = call.request.qualified(call.request.segment("{subject}"));
     call.caller.require(operation, &scope).map(|()| scope)
+}
+
+/// `code` is the error for a body that is too deep, or has too many arrays and objects.
+fn settings_body(call: &RestCall, code: i32) -> Result<JsonObject, RegistryError> {
+    match call.request.json_body::<BoundedJson<SETTINGS_BYTES_MAX, SETTINGS_DEPTH_MAX>>(SETTINGS_BYTES_MAX)? {
+        BoundedJson::Within(Value::Object(fields)) => Ok(fields),
+        BoundedJson::Within(_) => Err(RegistryError::new(400, "The request body is not a JSON object")),
+        BoundedJson::TooLarge => {
+            Err(RegistryError::new(code, "The request body is too deep, or has too many arrays and objects"))
+        }
+    }
 }
 
 /// A client whose base URL has a context expects `/config` and `/mode` to exist, as they do without one.
@@ -31,7 +44,9 @@ pub(super) fn get_config(call: &RestCall, state: &RegistryState) -> HandlerResul
 
 pub(super) fn set_config(call: &RestCall, _: &RegistryState) -> HandlerResult {
     let scope = authorized_scope(call, Operation::AlterConfigs)?;
-    submit(Command::SetConfig { scope, update: call.request.json_body(SETTINGS_BYTES_MAX)? })
+    let update = settings_body(call, RegistryError::INVALID_CONFIG)?;
+    let alias_setter = call.authorize_alias(&scope, &update)?;
+    submit(Command::SetConfig { scope, update, alias_setter })
 }
 
 pub(super) fn delete_config(call: &RestCall, _: &RegistryState) -> HandlerResult {
@@ -45,7 +60,7 @@ pub(super) fn get_mode(call: &RestCall, state: &RegistryState) -> HandlerResult 
 
 pub(super) fn set_mode(call: &RestCall, _: &RegistryState) -> HandlerResult {
     let scope = authorized_scope(call, Operation::AlterConfigs)?;
-    let body: JsonObject = call.request.json_body(SETTINGS_BYTES_MAX)?;
+    let body = settings_body(call, RegistryError::INVALID_MODE)?;
     let mode = Mode::parse(body.get("mode").and_then(Value::as_str).unwrap_or_default())?;
     if matches!(mode, Mode::Import) {
         call.caller.require(Operation::AlterConfigs, GLOBAL_SCOPE)?;
@@ -53,8 +68,24 @@ pub(super) fn set_mode(call: &RestCall, _: &RegistryState) -> HandlerResult {
     submit(Command::SetMode { scope, mode: mode.name().to_owned(), force: call.request.flag("force") })
 }
 
-pub(super) fn delete_mode(call: &RestCall, _: &RegistryState) -> HandlerResult {
-    submit(Command::DeleteMode { scope: authorized_scope(call, Operation::AlterConfigs)? })
+pub(super) fn delete_mode(call: &RestCall, state: &RegistryState) -> HandlerResult {
+    let scope = authorized_scope(call, Operation::AlterConfigs)?;
+    if !call.request.flag("recursive") {
+        return submit(Command::DeleteMode { scope });
+    }
+    for subject in state.scopes_with_mode(&scope) {
+        call.caller
+            .require(Operation::AlterConfigs, subject)
+            .map_err(|it| it.described_as("each subject that has a mode"))?;
+    }
+    submit(Command::DeleteModes { scope })
+}
+
+/// Confluent's registry reports its group here, whose default name this is.
+pub(super) fn get_cluster_id(call: &RestCall, _: &RegistryState) -> HandlerResult {
+    let clusters =
+        json!({"kafka-cluster": call.registry.cluster_id(), "schema-registry-cluster": "schema-registry"});
+    respond(json!({"id": "", "scope": {"path": [], "clusters": clusters}}))
 }
 
 pub(super) fn list_contexts(call: &RestCall, state: &RegistryState) -> HandlerResult {

@@ -25,6 +25,8 @@ const HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
 pub struct RegistryCluster {
     pub config: Arc<BrokerConfig>,
+    pub cluster_id: Arc<str>,
+    pub has_authorizer: bool,
     /// True if `schema.registry.listener` is set.
     pub accepts_writes: bool,
     /// The memory for parsed schemas.

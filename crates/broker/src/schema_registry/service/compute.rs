@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::lanes::Lanes;
+use super::quotas::Tenant;
 use crate::env::Tasks;
 use crate::schema_registry::state::RegistryError;
 
@@ -25,11 +27,7 @@ impl ComputeQueue {
         &self,
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
-        let Ok(permit) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.threads).acquire_owned()).await else {
-            let message =
-                format!("The schema registry is overloaded: no thread was free for {QUEUE_TIMEOUT:?}");
-            return Err(RegistryError::new(RegistryError::TIMEOUT, message));
-        };
+        let permit = acquire(Arc::clone(&self.threads)).await?;
         // The job owns the permit, because it keeps running if its caller is cancelled.
         let job = move || {
             let _permit = permit;
@@ -39,4 +37,46 @@ impl ComputeQueue {
         let cause = "The request was aborted: the broker is stopping, or its log reports a panic";
         result.ok_or_else(|| RegistryError::new(RegistryError::STORE, cause))
     }
+}
+
+/// A queue for the jobs of clients. No principal gets its last thread.
+pub(super) struct SharedQueue {
+    queue: ComputeQueue,
+    lanes: Lanes,
+}
+
+impl SharedQueue {
+    pub(super) fn new(tasks: &Tasks, threads_per_principal: usize) -> SharedQueue {
+        SharedQueue {
+            queue: ComputeQueue::new(tasks, threads_per_principal + 1),
+            lanes: Lanes::new(threads_per_principal),
+        }
+    }
+
+    /// Charges the job's time to `request_percentage`. A client over that quota waits first, and holds up its principal's other jobs.
+    pub(super) async fn run<R: Send + 'static>(
+        &self,
+        tenant: &Tenant,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, RegistryError> {
+        let (lane, tenant) = (acquire(self.lanes.of(&tenant.principal)).await?, tenant.clone());
+        let throttle = tenant.record_cpu_time(Duration::ZERO);
+        if !throttle.is_zero() {
+            sleep(throttle).await;
+        }
+        let job = move || {
+            let (_lane, began) = (lane, Instant::now());
+            let result = job();
+            tenant.record_cpu_time(began.elapsed());
+            result
+        };
+        self.queue.run(job).await
+    }
+}
+
+async fn acquire(threads: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, RegistryError> {
+    timeout(QUEUE_TIMEOUT, threads.acquire_owned()).await.ok().and_then(Result::ok).ok_or_else(|| {
+        let message = format!("The schema registry is overloaded: no thread was free for {QUEUE_TIMEOUT:?}");
+        RegistryError::new(RegistryError::TIMEOUT, message)
+    })
 }

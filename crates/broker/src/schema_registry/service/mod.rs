@@ -10,12 +10,15 @@ mod cache;
 mod catch_up;
 mod cluster;
 mod compute;
+mod lanes;
 mod log_read;
 mod outside_registry;
+mod quotas;
 mod reader;
 mod replay;
 mod submit;
 mod topic;
+mod trusted_groups;
 mod writer;
 
 use std::sync::{Arc, Weak};
@@ -25,9 +28,13 @@ use arc_swap::{ArcSwapOption, Guard};
 pub(crate) use self::cache::SchemaCache;
 use self::catch_up::ReaderHandle;
 pub use self::cluster::RegistryCluster;
-use self::compute::ComputeQueue;
+use self::compute::{ComputeQueue, SharedQueue};
+pub(crate) use self::outside_registry::OUTSIDE_PROTOCOL_TYPE;
+pub(crate) use self::quotas::Tenant;
+use self::quotas::WriteThrottles;
 use self::submit::Submissions;
 pub use self::topic::SCHEMAS_TOPIC;
+use self::trusted_groups::TrustedGroups;
 use self::writer::Writer;
 use super::state::{RegistryError, RegistryState};
 use super::validation::ValidationState;
@@ -38,6 +45,7 @@ use crate::types::{ErrorCode, Offset};
 pub struct SchemaRegistry {
     pub(crate) env: Env,
     pub(crate) validation: ValidationState,
+    pub(crate) trusted_groups: TrustedGroups,
     this: Weak<SchemaRegistry>,
     cluster: RegistryCluster,
     state: ArcSwapOption<RegistryState>,
@@ -45,8 +53,9 @@ pub struct SchemaRegistry {
     submissions: Submissions,
     writer: Writer,
     cache: Arc<SchemaCache>,
-    request_queue: ComputeQueue,
-    lookup_queue: ComputeQueue,
+    write_throttles: WriteThrottles,
+    request_queue: SharedQueue,
+    lookup_queue: SharedQueue,
     produce_queue: ComputeQueue,
 }
 
@@ -71,6 +80,7 @@ impl SchemaRegistry {
         Arc::new_cyclic(|this| SchemaRegistry {
             env: env.clone(),
             validation: ValidationState::default(),
+            trusted_groups: TrustedGroups::default(),
             this: Weak::clone(this),
             cache: Arc::new(SchemaCache::new(cluster.cache_bytes)),
             cluster,
@@ -78,8 +88,9 @@ impl SchemaRegistry {
             reader: ReaderHandle::default(),
             submissions: Submissions::new(),
             writer: Writer::new(&env.tasks),
-            request_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
-            lookup_queue: ComputeQueue::new(&env.tasks, (workers / 4).max(2)),
+            write_throttles: WriteThrottles::default(),
+            request_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
+            lookup_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
             produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),
         })
     }
@@ -101,17 +112,19 @@ impl SchemaRegistry {
     /// Runs the expensive part of an API request off the async threads.
     pub(crate) async fn compute<R: Send + 'static>(
         &self,
+        tenant: &Tenant,
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
-        self.request_queue.run(job).await
+        self.request_queue.run(tenant, job).await
     }
 
     /// The same for a consumer's look-up, which must not wait behind compatibility checks.
     pub(crate) async fn compute_for_lookup<R: Send + 'static>(
         &self,
+        tenant: &Tenant,
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
-        self.lookup_queue.run(job).await
+        self.lookup_queue.run(tenant, job).await
     }
 
     /// The same for a produce, which must not wait behind API requests.
@@ -120,6 +133,18 @@ impl SchemaRegistry {
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
         self.produce_queue.run(job).await
+    }
+
+    /// Charges a write to the client's `producer_byte_rate`, after the throttle time of its earlier writes.
+    pub(crate) async fn charge_write(&self, tenant: &Tenant, bytes: usize) -> Result<(), RegistryError> {
+        if !tenant.has_write_quota() {
+            return Ok(());
+        }
+        self.write_throttles.charge(tenant, bytes).await
+    }
+
+    pub(crate) fn cluster_id(&self) -> &str {
+        &self.cluster.cluster_id
     }
 
     pub fn status(&self) -> RegistryStatus {
@@ -143,7 +168,7 @@ impl SchemaRegistry {
         let response = match request.operation {
             SchemaLogRequest::READ => self.serve_read(request).await,
             SchemaLogRequest::WRITE => self.serve_write(request).await.map(with_data),
-            SchemaLogRequest::FIND_REGISTRY_GROUP => Ok(with_data(self.cluster.local_registry_group().await)),
+            SchemaLogRequest::FIND_REGISTRY_GROUP => Ok(with_data(self.local_registry_group().await)),
             _ => Err(ErrorCode::InvalidRequest),
         };
         response.unwrap_or_else(|code| SchemaLogResponse {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use super::RegistryCluster;
+use super::SchemaRegistry;
 use super::topic::read_only;
 use crate::coordinator::group::command::ListGroups;
 use crate::coordinator::group::{Command, Reply};
@@ -15,35 +15,39 @@ use crate::schema::messages::schema_registry::SchemaLogRequest;
 use crate::schema_registry::state::RegistryError;
 use crate::types::{CollectBTree, NodeId};
 
-const PROTOCOL_TYPE: &str = "sr";
+pub(crate) const OUTSIDE_PROTOCOL_TYPE: &str = "sr";
 const STATES_WITH_MEMBERS: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
 const GROUP_ID_BYTES_MAX: usize = 200;
 
-impl RegistryCluster {
-    /// Ignores a coordinator that does not respond, so that the failure of any broker does not stop writes.
-    pub(super) async fn check_no_outside_registry(&self) -> Result<(), RegistryError> {
-        let image = self.metadata.image();
-        let Some(offsets) = image.topics().get(CONSUMER_OFFSETS) else { return Ok(()) };
+impl SchemaRegistry {
+    /// The group of an outside registry. Ignores a coordinator that does not respond, so that the failure of any broker does not stop writes.
+    pub(super) async fn find_outside_registry(&self) -> Option<Vec<u8>> {
+        let image = self.cluster.metadata.image();
+        let offsets = image.topics().get(CONSUMER_OFFSETS)?;
         let coordinators: BTreeSet<NodeId> = offsets.partitions.iter().map(|it| it.leader).collect_btree();
         let groups = join_all(coordinators.into_iter().map(|node| self.registry_group_on(node))).await;
-        let Some(group) = groups.into_iter().find(|it| !it.is_empty()) else { return Ok(()) };
-        let group = String::from_utf8_lossy(&group);
-        Err(read_only(&format!(
-            "another registry is active in group {group:?}. Write to that one, or stop it"
-        )))
+        groups.into_iter().find(|it| !it.is_empty())
+    }
+
+    /// Only the log names the group, because the client may lack the right to describe it.
+    pub(super) fn outside_registry_error(&self) -> RegistryError {
+        let node = self.cluster.config.node_id;
+        read_only(&format!(
+            "another registry is active. Write to that one, or stop it. The log of broker {node} names its group"
+        ))
     }
 
     async fn registry_group_on(&self, node: NodeId) -> Vec<u8> {
         let deadline = Instant::now() + COORDINATOR_TIMEOUT;
-        if node == self.config.node_id {
+        if node == self.cluster.config.node_id {
             return timeout_at(deadline, self.local_registry_group()).await.unwrap_or_default();
         }
         let request = SchemaLogRequest {
             operation: SchemaLogRequest::FIND_REGISTRY_GROUP,
             ..SchemaLogRequest::default()
         };
-        let response = self.brokers.call(node, "schema-groups", 0, &request, deadline).await;
+        let response = self.cluster.brokers.call(node, "schema-groups", 0, &request, deadline).await;
         response.map(|it| it.data.to_vec()).unwrap_or_default()
     }
 
@@ -53,10 +57,12 @@ impl RegistryCluster {
             states: STATES_WITH_MEMBERS.map(String::from).into(),
             types: vec!["classic".to_owned()],
         };
-        for partition in self.groups.partitions() {
+        let is_trusted = |group: &str| !self.cluster.has_authorizer || self.trusted_groups.contains(group);
+        for partition in self.cluster.groups.partitions() {
             if let Ok(Some(Reply::List(groups))) =
-                self.groups.request_if_led(partition, Command::List(filter.clone())).await
-                && let Some(group) = groups.iter().find(|it| *it.protocol_type == *PROTOCOL_TYPE)
+                self.cluster.groups.request_if_led(partition, Command::List(filter.clone())).await
+                && let Some(group) =
+                    groups.iter().find(|it| *it.protocol_type == *OUTSIDE_PROTOCOL_TYPE && is_trusted(&it.id))
             {
                 return group.id.bytes().take(GROUP_ID_BYTES_MAX).collect();
             }

@@ -8,10 +8,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::catch_up::FAILOVER_WAIT;
 use super::cluster::RETRY_BACKOFF;
+use super::lanes::Lanes;
 use super::topic::read_only;
 use super::{SCHEMAS_TOPIC, SchemaRegistry};
 use crate::schema::messages::schema_registry::SchemaLogRequest;
 use crate::schema_registry::state::{Command, CommandResult, RegistryError};
+use crate::security::Principal;
 use crate::telemetry::Counter;
 
 /// How long a command may wait for its turn and for a leader.
@@ -19,12 +21,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(8);
 const WRITE_TIMEOUT_MS: i32 = 10_000;
 /// Leaves time for the response of a leader that has timed out.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(WRITE_TIMEOUT_MS as u64 + 1000);
-const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// A principal may queue no more than it leaves free, so one gets half of this.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// What a small command counts for, which bounds the length of the queue.
 const QUEUED_BYTES_MIN: usize = 8 << 10;
 
 pub(super) struct Submissions {
     queued_bytes: Semaphore,
+    queued_bytes_by_principal: Lanes,
+    /// Only one command of each principal waits for `turn`.
+    turn_by_principal: Lanes,
     /// A broker sends one command at a time, so the leader's queue has at most one of each broker.
     turn: Mutex<()>,
     pub(super) succeeded: Counter,
@@ -34,18 +40,29 @@ pub(super) struct Submissions {
 impl Submissions {
     pub(super) fn new() -> Submissions {
         let (succeeded, failed, turn) = Default::default();
-        Submissions { queued_bytes: Semaphore::new(QUEUED_BYTES_MAX), turn, succeeded, failed }
+        Submissions {
+            queued_bytes: Semaphore::new(QUEUED_BYTES_MAX),
+            queued_bytes_by_principal: Lanes::new(QUEUED_BYTES_MAX),
+            turn_by_principal: Lanes::new(1),
+            turn,
+            succeeded,
+            failed,
+        }
     }
 }
 
 impl SchemaRegistry {
     /// Runs a command on the leader. A command that fails with a server error, or whose caller is cancelled, may still take effect.
-    pub(crate) async fn submit(&self, command: Command) -> Result<CommandResult, RegistryError> {
+    pub(crate) async fn submit(
+        &self,
+        principal: &Principal,
+        command: Command,
+    ) -> Result<CommandResult, RegistryError> {
         if !self.cluster.accepts_writes {
             let node = self.cluster.config.node_id;
             return Err(read_only(&format!("schema.registry.listener is not set on broker {node}")));
         }
-        let result = Box::pin(self.submit_in_turn(command)).await;
+        let result = Box::pin(self.submit_in_turn(principal, command)).await;
         match &result {
             Ok(_) => {
                 self.submissions.succeeded.add(1);
@@ -58,7 +75,11 @@ impl SchemaRegistry {
         result
     }
 
-    async fn submit_in_turn(&self, command: Command) -> Result<CommandResult, RegistryError> {
+    async fn submit_in_turn(
+        &self,
+        principal: &Principal,
+        command: Command,
+    ) -> Result<CommandResult, RegistryError> {
         let overloaded = || {
             RegistryError::new(RegistryError::TIMEOUT, "Too many writes to the schema registry are waiting")
         };
@@ -66,10 +87,19 @@ impl SchemaRegistry {
         let json = Bytes::from(serde_json::to_vec(&command).map_err(invalid_json)?);
         drop(command);
         let cost = json.len().clamp(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX) as u32;
+        let own_bytes = self.submissions.queued_bytes_by_principal.of(principal);
+        if QUEUED_BYTES_MAX - own_bytes.available_permits()
+            > self.submissions.queued_bytes.available_permits()
+        {
+            return Err(overloaded());
+        }
+        let _own = own_bytes.try_acquire_many(cost).map_err(|_| overloaded())?;
         let _queued = self.submissions.queued_bytes.try_acquire_many(cost).map_err(|_| overloaded())?;
         // A write to an unreachable leader would have an unknown outcome, while a failed read has none.
         let state = self.catch_up().await?;
         let start_by = Instant::now() + START_TIMEOUT;
+        let own_turn = self.submissions.turn_by_principal.of(principal).acquire_owned();
+        let _own_turn = timeout_at(start_by, own_turn).await.map_err(|_| overloaded())?;
         let _turn = timeout_at(start_by, self.submissions.turn.lock()).await.map_err(|_| overloaded())?;
         if self.cluster.leader().is_none() {
             let (batches, result) = self.decide_batches(state, json.clone(), usize::MAX).await?;

@@ -27,7 +27,7 @@ const UNKNOWN_OUTCOME: WriteError = WriteError::Log(ErrorCode::RequestTimedOut);
 
 pub(super) struct Writer {
     /// Held for a whole command. It stores the time and the result of the last search for an outside registry.
-    turn: Mutex<Option<(Instant, Result<(), RegistryError>)>>,
+    turn: Mutex<Option<(Instant, bool)>>,
     decisions: ComputeQueue,
 }
 
@@ -64,11 +64,17 @@ impl SchemaRegistry {
         committed_end(&partition, epoch).map_err(WriteError::Log)?;
         self.cluster.check_writable(&partition).map_err(WriteError::Command)?;
         if group_check.as_ref().is_none_or(|(at, _)| at.elapsed() >= GROUP_CHECK_INTERVAL) {
-            let result = self.cluster.check_no_outside_registry().await;
-            *group_check = Some((Instant::now(), result));
+            let group = self.find_outside_registry().await;
+            if let Some(group) = group.as_deref().filter(|_| !matches!(*group_check, Some((_, true)))) {
+                let group = String::from_utf8_lossy(group);
+                tracing::warn!(
+                    "The schema registry rejects writes while another registry is active in group {group:?}"
+                );
+            }
+            *group_check = Some((Instant::now(), group.is_some()));
         }
-        if let Some((_, Err(error))) = &*group_check {
-            return Err(WriteError::Command(error.clone()));
+        if matches!(*group_check, Some((_, true))) {
+            return Err(WriteError::Command(self.outside_registry_error()));
         }
         loop {
             let (_, log_end) = partition.try_log_offsets().map_err(WriteError::Log)?;

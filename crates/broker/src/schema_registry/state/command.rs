@@ -1,10 +1,15 @@
 //! Requests and their results. Brokers forward them to the leader as JSON.
 
-use serde::{Deserialize, Serialize};
+use std::fmt;
+
+use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+use super::contract::ContractJson;
 use super::error::{RegistryError, quoted};
 use super::version::Reference;
+use crate::schema_format::limits::REFERENCES_MAX;
 
 pub(crate) type JsonObject = Map<String, Value>;
 
@@ -26,11 +31,61 @@ pub(crate) fn parse_version(text: &str) -> Result<i32, RegistryError> {
 pub(crate) struct SchemaRequest {
     pub(crate) schema: Option<String>,
     pub(crate) schema_type: Option<String>,
+    #[serde(default, deserialize_with = "bounded_references")]
     pub(crate) references: Option<Vec<Reference>>,
-    pub(crate) metadata: Option<Value>,
-    pub(crate) rule_set: Option<Value>,
+    pub(crate) metadata: Option<ContractJson>,
+    pub(crate) rule_set: Option<ContractJson>,
     pub(crate) id: Option<i32>,
     pub(crate) version: Option<i32>,
+    /// These three are read only to reject them.
+    pub(crate) propagate_schema_tags: Option<bool>,
+    #[serde(skip_serializing)]
+    pub(crate) schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    #[serde(skip_serializing)]
+    pub(crate) schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+}
+
+/// Keeps one reference more than the limit, which is enough to reject the request.
+fn bounded_references<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<Reference>>, D::Error> {
+    struct ReferenceList;
+
+    impl<'de> Visitor<'de> for ReferenceList {
+        type Value = Option<Vec<Reference>>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list of references")
+        }
+
+        fn visit_unit<E>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+            let mut references = Vec::new();
+            while let Some(reference) = seq.next_element::<Reference>()? {
+                references.extend((references.len() <= REFERENCES_MAX).then_some(reference));
+            }
+            Ok(Some(references))
+        }
+    }
+
+    input.deserialize_any(ReferenceList)
+}
+
+/// What the sender of a registration has found. It spares the leader the search and the comparison, which would delay every other write.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Precheck {
+    /// A hash of the versions and settings for which the schema is new and compatible.
+    pub(super) inputs: u64,
+    /// The id that the schema already has in the context.
+    pub(super) shared_id: Option<i32>,
+}
+
+/// The user who set an alias, and its address.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AliasSetter {
+    pub(crate) principal: String,
+    pub(crate) host: String,
 }
 
 /// Subjects and scopes are qualified. The caller has resolved aliases, because it authorizes their targets.
@@ -40,6 +95,11 @@ pub(crate) enum Command {
         subject: String,
         request: SchemaRequest,
         normalize: bool,
+        /// Skips the compatibility check.
+        #[serde(default)]
+        force: bool,
+        #[serde(default)]
+        precheck: Option<Precheck>,
     },
     DeleteVersion {
         subject: String,
@@ -54,6 +114,8 @@ pub(crate) enum Command {
     SetConfig {
         scope: String,
         update: JsonObject,
+        #[serde(default)]
+        alias_setter: Option<AliasSetter>,
     },
     DeleteConfig {
         scope: String,
@@ -64,6 +126,10 @@ pub(crate) enum Command {
         force: bool,
     },
     DeleteMode {
+        scope: String,
+    },
+    /// Also deletes the modes of a context's subjects. It is no flag of `DeleteMode`, which an older leader would ignore.
+    DeleteModes {
         scope: String,
     },
 }

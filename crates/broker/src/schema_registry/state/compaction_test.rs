@@ -80,6 +80,7 @@ fn command((kind, [name, number, choice, _]): Step) -> Command {
         12 => Command::SetMode { scope, mode: "IMPORT".into(), force: choice == 0 },
         13 => Command::DeleteMode { scope },
         14 => Command::SetConfig {
+            alias_setter: None,
             scope,
             update: JsonObject::from_iter([("normalize".into(), (choice < 2).into())]),
         },

@@ -10,7 +10,7 @@ use super::references::SchemaParser;
 use super::replay::RegistryState;
 use super::settings::LEVEL_FIELD;
 use super::version::SchemaVersion;
-use crate::schema_format::{Budget, CompatibilityPolicy, SchemaError};
+use crate::schema_format::{Budget, CompatibilityPolicy, SchemaError, Search};
 
 pub(super) const LEVELS: [&str; 7] =
     ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"];
@@ -33,7 +33,10 @@ pub(crate) fn test_compatibility(
                 .map_err(|_| RegistryError::version_not_found(number))?,
         ),
     };
-    Candidate::new(state, subject, request, normalize, parser)?.incompatibilities(only.map(|it| &**it))
+    let search = Search { normalization: state.normalization(subject, normalize), is_lookup: false };
+    let candidate = Candidate::new(state, subject, request, search, parser)?;
+    candidate.check_new()?;
+    candidate.incompatibilities(only.map(|it| &**it))
 }
 
 impl Candidate<'_> {
@@ -42,17 +45,16 @@ impl Candidate<'_> {
         &self,
         only: Option<&SchemaVersion>,
     ) -> Result<Vec<String>, RegistryError> {
-        self.check_new()?;
-        let level = self.setting(LEVEL_FIELD);
-        if level == "NONE" {
-            return Ok(Vec::new());
+        let (level, conflicts) = (self.setting(LEVEL_FIELD), self.reserved_field_conflicts()?);
+        if level == "NONE" || !conflicts.is_empty() {
+            return Ok(conflicts);
         }
         let group_property = self.setting("compatibilityGroup");
-        let group = self.merged_contract().property(group_property).filter(|_| !group_property.is_empty());
+        let group = self.merged_contract().property(group_property);
         let mut budget = Budget::for_comparison();
         for old in self.state.versions(self.subject, Deleted::Exclude).rev() {
             if only.is_some_and(|it| it.version != old.version)
-                || group.is_some() && old.schema.contract.property(group_property) != group
+                || !group_property.is_empty() && old.schema.contract.property(group_property) != group
             {
                 continue;
             }

@@ -2,20 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use md5::{Digest, Md5};
 use serde_json::Value;
 
+use super::bounded_json::{BYTES_PER_CONTAINER, BoundedJson};
 use super::command::JsonObject;
 use crate::types::CollectBTree;
 
 /// The property that holds a schema's own version number.
 const VERSION_PROPERTY: &str = "confluent:version";
-const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
-const RULE_FIELDS: [&str; 11] =
+pub(super) const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+pub(super) const RULE_FIELDS: [&str; 11] =
     ["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
+/// Confluent's registry stores these in a rule that omits them.
+pub(super) const RULE_DEFAULTS: [(&str, &str); 2] = [("kind", "TRANSFORM"), ("mode", "WRITEREAD")];
 const CONTRACT_BYTES_MAX: usize = 256 << 10;
 /// Far below the depth at which replay could not read the record.
 const CONTRACT_DEPTH_MAX: usize = 8;
+const CONTRACT_CONTAINERS_MAX: usize = CONTRACT_BYTES_MAX / BYTES_PER_CONTAINER;
+
+/// The metadata or the rule set of a request.
+pub(crate) type ContractJson = BoundedJson<CONTRACT_BYTES_MAX, CONTRACT_DEPTH_MAX>;
 
 /// Both parts are kept as JSON text, because a tree can take a hundred times the memory that the registry's limit counts.
 #[derive(Clone, Debug)]
@@ -83,34 +89,60 @@ impl DataContract {
             if !is_version_pinned && let Some(Value::Object(properties)) = metadata.get_mut("properties") {
                 properties.remove(VERSION_PROPERTY);
             }
-            canonical(metadata)
+            comparable_metadata(metadata)
         };
         let agrees = |wanted: &DataContract| {
             (self.metadata.is_none() || comparable(wanted.metadata()) == comparable(stored.metadata()))
-                && (self.rule_set.is_none() || canonical(wanted.rule_set()) == canonical(stored.rule_set()))
+                && (self.rule_set.is_none()
+                    || comparable_rules(wanted.rule_set()) == comparable_rules(stored.rule_set()))
         };
         agrees(self) || agrees(&self.merged(None, config))
     }
 
-    pub(super) fn hash(&self, md5: &mut Md5) {
-        let (metadata, rule_set) = (canonical(self.metadata()), canonical(self.rule_set()));
-        for field in ["tags", "properties", "sensitive"] {
-            hash_value(&metadata[field], md5);
-        }
-        for rule in RULE_LISTS.iter().filter_map(|list| rule_set[*list].as_array()).flatten() {
-            for field in RULE_FIELDS {
-                hash_value(&rule[field], md5);
-            }
-        }
-        hash_value(&rule_set["enableAt"], md5);
+    /// Unlike `==`, this tells an empty part from a missing one, as Confluent's registry does.
+    pub(super) fn is_identical(&self, other: &DataContract) -> bool {
+        let parts = |it: &DataContract| (it.metadata.is_some(), it.rule_set.is_some());
+        parts(self) == parts(other) && self == other
+    }
+
+    /// Inheritance would otherwise let the metadata of a subject grow with every version. A migrated contract can be inherited at any size.
+    pub(super) fn check_merged(&self, previous: Option<&DataContract>, version: i32) -> Result<(), String> {
+        let checked = check_size(&self.metadata()).and_then(|()| check_size(&self.rule_set()));
+        checked.or_else(|why| {
+            if previous.is_some_and(|it| it.with_version(version) == *self) { Ok(()) } else { Err(why) }
+        })
     }
 }
 
 impl PartialEq for DataContract {
     fn eq(&self, other: &DataContract) -> bool {
-        canonical(self.metadata()) == canonical(other.metadata())
-            && canonical(self.rule_set()) == canonical(other.rule_set())
+        (self.metadata == other.metadata
+            || comparable_metadata(self.metadata()) == comparable_metadata(other.metadata()))
+            && (self.rule_set == other.rule_set
+                || comparable_rules(self.rule_set()) == comparable_rules(other.rule_set()))
     }
+}
+
+fn comparable_metadata(mut metadata: Value) -> Value {
+    quote_scalars(metadata.get_mut("properties"));
+    canonical(metadata)
+}
+
+fn comparable_rules(mut rule_set: Value) -> Value {
+    for list in RULE_LISTS {
+        let rules = rule_set.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for rule in rules.filter_map(Value::as_object_mut) {
+            rule.retain(|field, value| !RULE_DEFAULTS.iter().any(|it| it.0 == field && *value == it.1));
+            quote_scalars(rule.get_mut("params"));
+        }
+    }
+    canonical(rule_set)
+}
+
+/// Confluent's registry stores the numbers and booleans of a map as strings.
+fn quote_scalars(map: Option<&mut Value>) {
+    let values = map.and_then(Value::as_object_mut).into_iter().flat_map(|it| it.values_mut());
+    values.filter(|it| it.is_number() || it.is_boolean()).for_each(|it| *it = it.to_string().into());
 }
 
 fn property(metadata: &Value, name: &str) -> Option<String> {
@@ -122,7 +154,7 @@ fn tree(text: Option<&str>) -> Value {
 }
 
 /// Removes what clients spell differently: null, false and empty fields, and the order of sets of strings.
-fn canonical(mut value: Value) -> Value {
+pub(super) fn canonical(mut value: Value) -> Value {
     let is_empty = match &mut value {
         Value::Object(fields) => {
             fields.retain(|_, field| {
@@ -139,21 +171,6 @@ fn canonical(mut value: Value) -> Value {
         other => *other == false,
     };
     if is_empty { Value::Null } else { value }
-}
-
-fn hash_value(value: &Value, md5: &mut Md5) {
-    match value {
-        Value::Null => {}
-        Value::String(text) => md5.update(text),
-        Value::Array(items) => items.iter().for_each(|it| hash_value(it, md5)),
-        Value::Object(fields) => {
-            for (name, field) in fields {
-                md5.update(name);
-                hash_value(field, md5);
-            }
-        }
-        other => md5.update(other.to_string()),
-    }
 }
 
 /// A property, a path's tags or a rule of `upper` replaces the one of the same name.
@@ -223,20 +240,53 @@ pub(super) fn check_rule_set(rule_set: &Value) -> Result<(), String> {
     Ok(())
 }
 
-fn check_size(value: &Value) -> Result<(), String> {
-    fn fits(value: &Value, depth: usize) -> bool {
-        match value {
-            Value::Array(items) => depth > 0 && items.iter().all(|it| fits(it, depth - 1)),
-            Value::Object(fields) => depth > 0 && fields.values().all(|it| fits(it, depth - 1)),
-            _ => true,
+/// The further checks of `validateRules`, for a rule set that has passed [`check_rule_set`]. Only clients can check an expression.
+pub(super) fn check_rule_semantics(rule_set: &Value) -> Result<(), String> {
+    for list in RULE_LISTS {
+        for (index, rule) in rule_set[list].as_array().into_iter().flatten().enumerate() {
+            let text = |field: &str| rule[field].as_str().unwrap_or_default();
+            let is_valid_name = text("name").starts_with(|it: char| it.is_alphabetic() || it == '_')
+                && text("name").chars().all(|it| it.is_alphanumeric() || it == '_' || it == '-');
+            let has_two_phases = matches!(text("mode"), "" | "WRITEREAD" | "UPDOWN");
+            let fault = if !is_valid_name {
+                "a name that is not an identifier"
+            } else if text("type").is_empty() {
+                "no type"
+            } else if !has_two_phases && (text("onSuccess").contains(',') || text("onFailure").contains(','))
+            {
+                "two actions, which need the mode WRITEREAD or UPDOWN"
+            } else {
+                continue;
+            };
+            return Err(format!("{list}[{index}] has {fault}"));
         }
     }
-    if fits(value, CONTRACT_DEPTH_MAX) && value.to_string().len() <= CONTRACT_BYTES_MAX {
-        return Ok(());
+    Ok(())
+}
+
+fn check_size(value: &Value) -> Result<(), String> {
+    /// `None` if the value is too deep.
+    fn containers(value: &Value, depth: usize) -> Option<usize> {
+        let count = |children: &mut dyn Iterator<Item = &Value>| {
+            let depth = depth.checked_sub(1)?;
+            Some(1 + children.map(|it| containers(it, depth)).sum::<Option<usize>>()?)
+        };
+        match value {
+            Value::Array(items) => count(&mut items.iter()),
+            Value::Object(fields) => count(&mut fields.values()),
+            _ => Some(0),
+        }
     }
-    Err(format!(
-        "metadata and rule sets are limited to {CONTRACT_BYTES_MAX} bytes and {CONTRACT_DEPTH_MAX} levels"
-    ))
+    let fits = containers(value, CONTRACT_DEPTH_MAX).is_some_and(|it| it <= CONTRACT_CONTAINERS_MAX)
+        && value.to_string().len() <= CONTRACT_BYTES_MAX;
+    if fits { Ok(()) } else { Err(contract_too_large()) }
+}
+
+pub(super) fn contract_too_large() -> String {
+    format!(
+        "metadata and rule sets are limited to {CONTRACT_BYTES_MAX} bytes, {CONTRACT_DEPTH_MAX} levels and \
+         {CONTRACT_CONTAINERS_MAX} arrays and objects"
+    )
 }
 
 fn is_scalar(value: &Value) -> bool {

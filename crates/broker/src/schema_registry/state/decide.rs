@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use super::command::{Command, CommandResult, JsonObject};
+use super::command::{AliasSetter, Command, CommandResult, JsonObject};
 use super::error::RegistryError;
 use super::query::Deleted;
 use super::record::{KeyType, encode_settings};
 use super::references::SchemaParser;
 use super::register::Registration;
-use super::replay::RegistryState;
-use super::settings::{LEVEL_FIELD, Mode, checked_update};
+use super::replay::{RECORD_OVERHEAD_BYTES, RegistryState};
+use super::settings::{ALIAS_SETTER_FIELD, LEVEL_FIELD, Mode, checked_update};
 use super::subject::{check_scope, qualify, split_subject};
 use super::writer::{RecordWriter, SchemaRecord};
 
@@ -22,14 +22,17 @@ pub(crate) fn decide(
 ) -> Result<(Vec<SchemaRecord>, CommandResult), RegistryError> {
     let mut writer = RecordWriter::new(state);
     let result = match command {
-        Command::Register { subject, request, normalize } => {
-            Registration::new(state, subject, request, *normalize, parser)?.write(&mut writer, now_ms)?
+        Command::Register { subject, request, normalize, force, precheck } => {
+            let registration = Registration::new(state, subject, request, *normalize, parser)?;
+            registration.write(&mut writer, *force, *precheck, now_ms)?
         }
         Command::DeleteVersion { subject, version, permanent } => {
             writer.delete_version(subject, *version, *permanent)?
         }
         Command::DeleteSubject { subject, permanent } => writer.delete_subject(subject, *permanent)?,
-        Command::SetConfig { scope, update } => writer.set_config(scope, update)?,
+        Command::SetConfig { scope, update, alias_setter } => {
+            writer.set_config(scope, update, alias_setter.as_ref())?
+        }
         Command::DeleteConfig { scope } => {
             let old = state.config(scope, false).map_err(|_| RegistryError::subject_not_found(scope))?;
             state.check_writable(scope)?;
@@ -42,14 +45,32 @@ pub(crate) fn decide(
             writer.remove(&KeyType::Mode.key(scope));
             json!({"mode": old.name()})
         }
+        Command::DeleteModes { scope } => {
+            state.scopes_with_mode(scope).for_each(|it| writer.remove(&KeyType::Mode.key(it)));
+            state.own_mode(scope).map_or(json!({}), |old| json!({"mode": old.name()}))
+        }
     };
     Ok((writer.finish(), result))
 }
 
+/// What the records of `command` would count towards the registry's limit. A command that fails has none.
+pub(crate) fn written_bytes(state: &RegistryState, command: &Command, parser: &dyn SchemaParser) -> usize {
+    let (records, _) = decide(state, command, parser, 0).unwrap_or_default();
+    records
+        .iter()
+        .map(|it| it.key.len() + it.value.as_ref().map_or(0, |it| it.len() + RECORD_OVERHEAD_BYTES))
+        .sum()
+}
+
 impl RecordWriter<'_> {
-    fn set_config(&mut self, scope: &str, update: &JsonObject) -> Result<CommandResult, RegistryError> {
+    fn set_config(
+        &mut self,
+        scope: &str,
+        update: &JsonObject,
+        alias_setter: Option<&AliasSetter>,
+    ) -> Result<CommandResult, RegistryError> {
         check_scope(scope)?;
-        let mut accepted = checked_update(scope, update)?;
+        let mut accepted = checked_update(scope, update, &self.state.effective_config(scope))?;
         self.state.check_writable(scope)?;
         let context = split_subject(scope).0;
         if let Some(alias) = accepted.get("alias").and_then(|it| it.as_str())
@@ -62,11 +83,22 @@ impl RecordWriter<'_> {
         let old = self.state.own_config(scope).unwrap_or_default();
         let mut new = old.clone();
         new.extend(accepted.clone());
-        new.retain(|_, value| *value != "");
+        new.retain(|_, value| *value != "" && !value.is_null());
         if new != old {
+            // An operator who changes another field, or repeats the alias, does not become its setter.
+            let setter = if new.get("alias") == old.get("alias") {
+                self.state.alias_setter(scope)
+            } else {
+                alias_setter.cloned()
+            };
+            if let Some((alias, setter)) = new.get("alias").cloned().zip(setter) {
+                let value = json!({"alias": alias, "principal": setter.principal, "host": setter.host});
+                new.insert(ALIAS_SETTER_FIELD.to_owned(), value);
+            }
             self.put(&KeyType::Config.key(scope), encode_settings(scope, new));
             self.check_capacity()?;
         }
+        accepted.retain(|_, value| !value.is_null());
         if let Some(level) = accepted.remove(LEVEL_FIELD) {
             accepted.insert("compatibility".to_owned(), level);
         }

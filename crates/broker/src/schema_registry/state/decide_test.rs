@@ -126,6 +126,10 @@ fn a_compatibility_group_is_compared_only_with_itself() {
     assert_eq!(registry.register("s", avro("B")), Err(40901));
     registry.register("s", with_properties("B", json!({"major": "2"}))).unwrap();
     registry.register("s", with_properties("Ax", json!({"major": "1"}))).unwrap();
+    assert!(
+        registry.register("s", with_properties("C", json!({}))).is_ok(),
+        "schemas without the property are a group too"
+    );
     assert_eq!(
         registry.state.latest_with_metadata("s", &[("major", "2")], Deleted::Exclude).unwrap().version,
         2
@@ -269,7 +273,7 @@ fn configs_are_updated_and_inherited_field_by_field() {
     let mut registry = TestRegistry::default();
     registry.foreign(&subject_key("CONFIG", ":.c:s"), json!({"future": 1})).unwrap();
     registry.configure("", json!({"compatibility": "NONE", "normalize": true})).unwrap();
-    let update = json!({"compatibility": "FULL", "compatibilityLevel": "NONE", "typo": 1});
+    let update = json!({"compatibility": "FULL", "compatibilityLevel": "NONE"});
     assert_eq!(registry.configure(":.c:", update), Ok(json!({"compatibility": "FULL"})));
     registry.configure(":.c:s", json!({"alias": "t"})).unwrap();
     let expected = json!({"compatibilityLevel": "FULL", "normalize": true, "alias": "t", "future": 1});
@@ -294,4 +298,73 @@ fn a_full_registry_can_still_delete() {
         assert_eq!(registry.register("s", avro("a")), Ok((1, 1)));
         registry.purge("s");
     }
+}
+
+#[test]
+fn a_user_cannot_take_more_than_it_leaves_free() {
+    let mut registry = TestRegistry::default();
+    registry.register("small", avro("a")).unwrap();
+    for context in 0..4 {
+        registry.register(&format!(":.c{context}:large"), avro("a")).unwrap();
+    }
+    registry.state.version_count = VERSIONS_MAX - 3;
+    let fits = |name| registry.state.check_share(&|it| split_subject(it).1 == name).is_ok();
+    assert!(registry.state.is_half_full() && fits("small") && !fits("large"));
+}
+
+#[test]
+fn a_write_is_measured_by_its_records_and_cannot_grow_a_contract_without_limit() {
+    let mut registry = TestRegistry::default();
+    let large = |name: &str| json!({"properties": {name: "x".repeat(200_000)}});
+    registry.register("s", with(avro("a"), json!({"metadata": large("a")}))).unwrap();
+    assert!(written_bytes(&registry.state, &register("s", avro("b")), &registry) > 200_000);
+    registry.configure("s", json!({"defaultMetadata": large("b")})).unwrap();
+    assert_eq!(registry.register("s", avro("b")), Err(42201));
+}
+
+#[test]
+fn the_leader_compares_again_only_if_the_subject_has_changed() {
+    let mut registry = TestRegistry::default();
+    registry.register("s", avro("AB")).unwrap();
+    let body = request(avro("A"));
+    let checked = Registration::new(&registry.state, "s", &body, false, &registry).unwrap().check(false).ok();
+    let command = |force| Command::Register {
+        subject: "s".into(),
+        request: body.clone(),
+        normalize: false,
+        force,
+        precheck: checked,
+    };
+    registry.parse_count.set(0);
+    assert!(
+        decide(&registry.state, &command(false), &registry, 0).is_ok() && registry.parse_count.get() == 0
+    );
+    registry.register("s", avro("B")).unwrap();
+    assert_eq!(registry.run(command(false)), Err(40901));
+    assert_eq!(registry.run(command(true)).unwrap()["version"], 3);
+}
+
+#[test]
+fn an_alias_keeps_its_setter_until_it_is_changed() {
+    let mut registry = TestRegistry::default();
+    let mut set = |user: &str, update: Value| {
+        let alias_setter = Some(AliasSetter { principal: user.into(), host: "127.0.0.1".into() });
+        registry
+            .run(Command::SetConfig {
+                scope: "s".into(),
+                update: update.as_object().unwrap().clone(),
+                alias_setter,
+            })
+            .unwrap();
+        registry.state.alias_setter("s").unwrap().principal
+    };
+    assert_eq!(set("bob", json!({"alias": "t"})), "bob");
+    assert_eq!(set("admin", json!({"alias": "t", "normalize": true})), "bob");
+    assert_eq!(set("admin", json!({"alias": "u"})), "admin");
+    assert_eq!(registry.state.config("s", false).unwrap().len(), 3, "the setter is not served");
+    let mut changed_by_earlier_release: Value =
+        serde_json::from_slice(registry.log[2].value.as_ref().unwrap()).unwrap();
+    changed_by_earlier_release["alias"] = "v".into();
+    registry.foreign(&subject_key("CONFIG", "s"), changed_by_earlier_release).unwrap();
+    assert!(registry.state.alias_setter("s").is_none());
 }

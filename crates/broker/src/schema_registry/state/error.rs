@@ -31,6 +31,7 @@ impl RegistryError {
     pub(crate) const STILL_REFERENCED: i32 = 42206;
     pub(crate) const INVALID_SUBJECT: i32 = 42208;
     pub(crate) const TOO_LARGE: i32 = 42209;
+    pub(crate) const QUOTA_EXCEEDED: i32 = 42901;
     pub(crate) const STORE: i32 = 50001;
     pub const TIMEOUT: i32 = 50002;
     pub(crate) const FORWARDING: i32 = 50003;

@@ -78,7 +78,11 @@ impl TestRegistry {
     }
 
     pub(super) fn configure(&mut self, scope: &str, update: Value) -> Result<Value, i32> {
-        self.run(Command::SetConfig { scope: scope.into(), update: update.as_object().unwrap().clone() })
+        self.run(Command::SetConfig {
+            scope: scope.into(),
+            update: update.as_object().unwrap().clone(),
+            alias_setter: None,
+        })
     }
 
     pub(super) fn set_mode(&mut self, scope: &str, mode: &str, force: bool) -> Result<Value, i32> {
@@ -119,7 +123,13 @@ pub(super) fn request(body: Value) -> SchemaRequest {
 }
 
 pub(super) fn register(subject: &str, body: Value) -> Command {
-    Command::Register { subject: subject.into(), request: request(body), normalize: false }
+    Command::Register {
+        subject: subject.into(),
+        request: request(body),
+        normalize: false,
+        force: false,
+        precheck: None,
+    }
 }
 
 /// The body for an Avro record with these int fields. Those in upper case have no default.

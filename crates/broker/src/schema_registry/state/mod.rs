@@ -3,6 +3,7 @@
 //! The state depends only on the last record of each key, so compaction does not change it. Every prefix of a command's records leaves
 //! a valid state. `docs/architecture/schema-records.md` gives the rules.
 
+mod bounded_json;
 mod candidate;
 mod command;
 mod compatibility;
@@ -10,12 +11,16 @@ mod contract;
 mod decide;
 mod delete;
 mod error;
+mod guid;
+mod new_version;
 mod query;
 mod record;
 mod references;
 mod register;
 mod replay;
+mod search;
 mod settings;
+mod share;
 mod subject;
 mod version;
 mod writer;
@@ -28,16 +33,19 @@ mod decide_test;
 mod fixture_test;
 #[cfg(test)]
 mod replay_test;
+#[cfg(test)]
+mod takeover_test;
 
-pub(crate) use candidate::lookup;
+pub(crate) use bounded_json::BoundedJson;
 pub(crate) use command::*;
 pub(crate) use compatibility::test_compatibility;
-pub(crate) use decide::decide;
+pub(crate) use decide::{decide, written_bytes};
 pub use error::RegistryError;
 pub(crate) use query::Deleted;
 pub(crate) use references::SchemaParser;
-pub(crate) use register::find_registered;
+pub(crate) use register::Registration;
 pub(crate) use replay::RegistryState;
+pub(crate) use search::lookup;
 pub(crate) use settings::Mode;
 pub(crate) use subject::*;
 pub(crate) use version::*;

@@ -10,6 +10,9 @@ use super::subject::{DEFAULT_CONTEXT, qualify, split_subject};
 use super::version::{Guid, SchemaVersion};
 use crate::types::WriteBug;
 
+/// The namesakes in which a version or a schema is looked for. A look-up parses its schema for each, because references are relative.
+pub(super) const SEARCHED_CONTEXTS_MAX: usize = 100;
+
 /// How a query treats what is soft-deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Deleted {
@@ -152,16 +155,40 @@ impl RegistryState {
         (key.0 == attribute && key.1 == *subject).then_some(version)
     }
 
+    /// The subjects of other contexts that have the name of `subject`, if that is in the default context.
+    pub(crate) fn namesakes<'a>(&'a self, subject: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.namesakes.get(subject).into_iter().flat_map(|it| it.values()).map(|it| &**it)
+    }
+
+    /// Like [`RegistryState::version`], but also searches the subject's namesakes.
+    pub(crate) fn version_in_any_context(
+        &self,
+        subject: &str,
+        version: i32,
+        deleted: Deleted,
+    ) -> Result<&Arc<SchemaVersion>, RegistryError> {
+        self.version(subject, version, deleted).or_else(|error| {
+            let mut found = self
+                .namesakes(subject)
+                .take(SEARCHED_CONTEXTS_MAX)
+                .filter_map(|it| self.version(it, version, deleted).ok());
+            found.find(|it| self.resolves_to(subject, it)).ok_or(error)
+        })
+    }
+
+    /// Whether a deserializer that asks for the id of `version` under `subject` gets that schema. If not, a serializer must not get the id.
+    pub(super) fn resolves_to(&self, subject: &str, version: &SchemaVersion) -> bool {
+        let mut holders = std::iter::once(subject).chain(self.namesakes(subject));
+        holders
+            .find_map(|it| self.subject_version_with_id(it, version.id))
+            .is_some_and(|it| it.schema == version.schema)
+    }
+
     /// The context that `?subject=` selects for an id. A deserializer sends a plain name even if the subject is in another context,
-    /// so those are searched if the default context has no such subject.
+    /// so those are searched if the subject lacks the id in the default context.
     pub(crate) fn context_of_id<'a>(&'a self, id: i32, subject: &'a str) -> &'a str {
-        if subject.is_empty() || subject.starts_with(":.") || self.subjects.contains_key(subject) {
-            return split_subject(subject).0;
-        }
-        let mut contexts = self.by_context_and_id.keys();
-        contexts
-            .find(|it| self.subject_version_with_id(&qualify(it, subject), id).is_some())
-            .map_or(DEFAULT_CONTEXT, |it| it)
+        let mut holders = std::iter::once(subject).chain(self.namesakes(subject));
+        split_subject(holders.find(|it| self.subject_version_with_id(it, id).is_some()).unwrap_or(subject)).0
     }
 
     /// The highest id that the context has ever used, or 0.

@@ -13,7 +13,7 @@ use super::contract::DataContract;
 use super::settings::Mode;
 use super::subject::{DEFAULT_CONTEXT, qualify};
 use super::version::{Guid, SchemaVersion, StoredSchema};
-use crate::schema_format::SchemaType;
+use crate::schema_format::{Origin, SchemaType};
 
 /// A deleted id is stored as a NOOP, which other registries skip, with the subject `PREFIX<id>:<context>`.
 const DELETED_ID_PREFIX: &str = "__ottla_deleted_id:";
@@ -153,6 +153,10 @@ impl DeletedId {
         DeletedId(Some((schema.schema_type, schema.guid)))
     }
 
+    pub(super) fn names(self, schema: &StoredSchema) -> bool {
+        [schema.guid, schema.earlier_guid].iter().any(|guid| self.0 == Some((schema.schema_type, *guid)))
+    }
+
     pub(super) fn encode(self) -> String {
         let fields = self.0.map(|(schema_type, guid)| json!({"schemaType": schema_type.name(), "guid": Uuid::from_bytes(guid).to_string()}));
         fields.unwrap_or(json!({})).to_string()
@@ -204,6 +208,9 @@ impl RecordValue {
     }
 }
 
+/// Marks a version whose text another registry has printed.
+const IMPORTED_FIELD: &str = "imported";
+
 const VERSION_FIELDS: [&str; 10] = [
     "subject",
     "version",
@@ -227,7 +234,10 @@ fn decode_version(key: &Key, json: &Value) -> Option<SchemaVersion> {
         contract,
     );
     let unknown = json.as_object()?.iter().filter(|(name, _)| !VERSION_FIELDS.contains(&name.as_str()));
+    // We always write `ts`. Confluent's registry writes it only together with `offset`.
+    let is_own = json["ts"].is_i64() && json["offset"].is_null() && json[IMPORTED_FIELD].is_null();
     Some(SchemaVersion {
+        origin: if is_own { Origin::Own } else { Origin::Foreign },
         subject: key.name.clone(),
         version: key.number,
         id: number(&json["id"])?,
@@ -247,6 +257,14 @@ pub(super) fn encode_version(version: &SchemaVersion) -> String {
     let known: String =
         VERSION_FIELDS.iter().filter_map(|name| Some(encode_field(name, fields.get(*name)?))).collect();
     format!("{{{}{}}}", known.trim_start_matches(','), version.unknown_fields)
+}
+
+/// The `unknown_fields` of a new version. With `md5`, brokers of earlier releases serve the same GUID.
+pub(super) fn extra_fields(schema: &StoredSchema, origin: Origin) -> Box<str> {
+    let md5 = (schema.guid != schema.earlier_guid)
+        .then(|| encode_field("md5", &STANDARD.encode(schema.guid).into()));
+    let imported = (origin == Origin::Foreign).then(|| encode_field(IMPORTED_FIELD, &true.into()));
+    md5.into_iter().chain(imported).collect()
 }
 
 /// The value of a CONFIG or MODE record.

@@ -18,15 +18,33 @@ pub(crate) trait SchemaParser {
         state: &RegistryState,
         version: &SchemaVersion,
     ) -> Result<Arc<dyn Schema>, RegistryError>;
+
+    /// Fails if the client may not read a schema that parsing with these references would use.
+    fn authorize_references(
+        &self,
+        _state: &RegistryState,
+        _referrer: &str,
+        _references: &[Reference],
+    ) -> Result<(), RegistryError> {
+        Ok(())
+    }
 }
 
 impl RegistryState {
     pub(crate) fn parse(&self, version: &SchemaVersion) -> Result<Arc<dyn Schema>, RegistryError> {
+        self.parse_as(version, true)
+    }
+
+    pub(super) fn parse_as(
+        &self,
+        version: &SchemaVersion,
+        is_stored: bool,
+    ) -> Result<Arc<dyn Schema>, RegistryError> {
         let schema = &version.schema;
         let references = self.resolve_references(&version.subject, &schema.references)?;
         Ok(schema_format::parse(
             schema.schema_type,
-            SchemaSource { text: &schema.text, references: &references, is_stored: true },
+            SchemaSource { text: &schema.text, references: &references, is_stored },
         )?)
     }
 
@@ -38,34 +56,13 @@ impl RegistryState {
         indexed(&self.by_reference, Key::of(version))
     }
 
-    /// Whether a direct or indirect referrer satisfies `predicate`. Searches with one predicate that share `verdicts` visit each referrer once.
-    pub(crate) fn is_referenced_by(
-        &self,
-        version: &SchemaVersion,
-        verdicts: &mut BTreeMap<(Arc<str>, i32), bool>,
-        predicate: &dyn Fn(&SchemaVersion) -> bool,
-    ) -> bool {
-        let key = |it: &SchemaVersion| (it.subject.clone(), it.version);
-        if verdicts.get(&key(version)) == Some(&true) {
-            return true;
-        }
-        let mut path = vec![(key(version), self.referrers(version))];
-        while let Some((_, referrers)) = path.last_mut() {
-            let Some(referrer) = referrers.next() else {
-                path.pop();
-                continue;
-            };
-            let verdict = verdicts.get(&key(referrer)).copied();
-            if verdict.unwrap_or_else(|| predicate(referrer)) {
-                verdicts.extend(path.into_iter().map(|(key, _)| (key, true)));
-                return true;
-            }
-            if verdict.is_none() {
-                verdicts.insert(key(referrer), false);
-                path.push((key(referrer), self.referrers(referrer)));
-            }
-        }
-        false
+    /// The subjects that parsing with these references would read or look for, each after a subject that refers to it.
+    pub(crate) fn referenced_subjects(&self, referrer: &str, references: &[Reference]) -> Vec<String> {
+        let mut resolver = Resolver::new(self, referrer, references);
+        // Parsing stops at the same error.
+        drop(resolver.visit(referrer, references, 1));
+        let indirect = resolver.followed.into_iter().map(|(referrer, it)| it.qualified_subject(referrer));
+        references.iter().map(|it| it.qualified_subject(referrer)).chain(indirect).collect()
     }
 
     pub(super) fn target(
@@ -89,13 +86,7 @@ impl RegistryState {
         subject: &str,
         references: &[Reference],
     ) -> Result<Vec<ReferencedSchema>, RegistryError> {
-        let mut resolver = Resolver {
-            state: self,
-            subject,
-            direct: references,
-            heights: BTreeMap::new(),
-            resolved: Vec::new(),
-        };
+        let mut resolver = Resolver::new(self, subject, references);
         resolver.visit(subject, references, 1)?;
         Ok(resolver.resolved)
     }
@@ -104,17 +95,34 @@ impl RegistryState {
 struct Resolver<'a> {
     state: &'a RegistryState,
     subject: &'a str,
-    direct: &'a [Reference],
+    direct: BTreeMap<&'a str, &'a Reference>,
+    /// The indirect references so far, with their referrers.
+    followed: Vec<(&'a str, &'a Reference)>,
     /// The longest chain below each name. A name is entered before its references are visited, so a cycle ends.
     heights: BTreeMap<&'a str, usize>,
     resolved: Vec<ReferencedSchema>,
 }
 
 impl<'a> Resolver<'a> {
+    fn new(state: &'a RegistryState, subject: &'a str, references: &'a [Reference]) -> Resolver<'a> {
+        let mut direct = BTreeMap::new();
+        for reference in references {
+            direct.entry(reference.name.as_str()).or_insert(reference);
+        }
+        Resolver {
+            state,
+            subject,
+            direct,
+            followed: Vec::new(),
+            heights: BTreeMap::new(),
+            resolved: Vec::new(),
+        }
+    }
+
     /// Returns the length of the longest chain that starts with one of `references`.
     fn visit(
         &mut self,
-        referrer: &str,
+        referrer: &'a str,
         references: &'a [Reference],
         depth: usize,
     ) -> Result<usize, RegistryError> {
@@ -132,9 +140,12 @@ impl<'a> Resolver<'a> {
                 return Err(SchemaError::LimitExceeded(limits).into());
             }
             if is_new {
-                let target = match self.direct.iter().find(|it| it.name == name) {
+                let target = match self.direct.get(name) {
                     Some(direct) => self.state.target(self.subject, direct, Deleted::Include)?,
-                    None => self.state.target(referrer, reference, Deleted::Include)?,
+                    None => {
+                        self.followed.push((referrer, reference));
+                        self.state.target(referrer, reference, Deleted::Include)?
+                    }
                 };
                 height = self.visit(&target.subject, &target.schema.references, depth + 1)?;
                 self.heights.insert(name, height);

@@ -7,17 +7,20 @@ use imbl::{OrdMap, OrdSet};
 use super::error::quoted;
 use super::query::Deleted;
 use super::record::{DeletedId, Key, KeyEncoding, KeyType, RecordValue};
-use super::subject::{qualify, scope_contains, split_subject};
-use super::version::{Guid, SchemaVersion};
+use super::subject::{DEFAULT_CONTEXT, qualify, scope_contains, split_subject};
+use super::version::{Guid, SchemaVersion, word_signature};
+use crate::schema_format::Origin;
 
 /// An estimate of the memory that a record takes beyond its bytes.
 pub(super) const RECORD_OVERHEAD_BYTES: usize = 1024;
+/// The same for the index entry of a reference, besides the name of its context.
+const REFERENCE_OVERHEAD_BYTES: usize = 128;
 
 #[derive(Clone)]
 pub(super) struct StoredRecord {
     pub(super) encoding: KeyEncoding,
     offset: i64,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// `None` after a tombstone for a newer encoding of the key, which leaves this record in the log.
     value: Option<RecordValue>,
 }
@@ -41,6 +44,10 @@ pub struct RegistryState {
     pub(super) subjects: OrdMap<Arc<str>, SubjectVersions>,
     pub(super) by_context_and_id: OrdMap<Arc<str>, VersionIndex<i32>>,
     pub(super) by_guid: VersionIndex<Guid>,
+    /// The versions that another registry printed, by their [`word_signature`].
+    pub(super) foreign_by_words: VersionIndex<u64>,
+    /// The subjects outside the default context, by their name and then by their context.
+    pub(super) namesakes: OrdMap<Arc<str>, OrdMap<Arc<str>, Arc<str>>>,
     pub(super) by_reference: VersionIndex<Key>,
     /// Records that give an id a second schema, by the id's key. They are not served.
     pub(super) conflicts: VersionIndex<Key>,
@@ -83,7 +90,9 @@ fn deleted_up_to(value: Option<&RecordValue>) -> Option<i32> {
 impl RegistryState {
     /// Applies one record of `_schemas`. An error says why the record is not served, and replay can continue.
     pub(crate) fn replay(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
-        let bytes = key.len() + value.map_or(0, <[u8]>::len) + RECORD_OVERHEAD_BYTES;
+        // Karapace writes an empty value in place of a tombstone.
+        let value = value.filter(|it| !it.is_empty());
+        let mut bytes = key.len() + value.map_or(0, <[u8]>::len) + RECORD_OVERHEAD_BYTES;
         let Some((key, encoding)) = Key::decode(key)? else { return Ok(()) };
         if let KeyEncoding::Other { seq: Some(seq), .. } = encoding
             && seq != offset
@@ -100,6 +109,9 @@ impl RegistryState {
             && holder.schema == version.schema
         {
             Arc::make_mut(version).schema = holder.schema.clone();
+        }
+        if let Some(RecordValue::Schema(version)) = &value {
+            bytes += version.schema.references.len() * (REFERENCE_OVERHEAD_BYTES + version.context().len());
         }
         let replaced = self.value(&key).cloned();
         self.store(&key, StoredRecord { encoding, offset, bytes, value: value.clone() });
@@ -265,6 +277,11 @@ impl RegistryState {
                 self.subjects.remove(&*version.subject);
             }
         }
+        self.update_namesakes(&version.subject);
+        if version.origin == Origin::Foreign {
+            let signature = word_signature(version.context(), &version.schema.text);
+            update_index(&mut self.foreign_by_words, signature, version, is_served);
+        }
         let by_id = self.by_context_and_id.entry(version.context().into()).or_default();
         update_index(by_id, version.id, version, is_served);
         if by_id.is_empty() {
@@ -277,6 +294,22 @@ impl RegistryState {
             let target = KeyType::Schema
                 .numbered_key(&reference.qualified_subject(&version.subject), reference.version);
             update_index(&mut self.by_reference, target, version, is_served);
+        }
+    }
+
+    fn update_namesakes(&mut self, subject: &Arc<str>) {
+        let (context, name) = split_subject(subject);
+        if context == DEFAULT_CONTEXT || name.is_empty() || name.starts_with(":.") {
+            return;
+        }
+        let by_context = self.namesakes.entry(name.into()).or_default();
+        if self.subjects.contains_key(&**subject) {
+            by_context.insert(context.into(), subject.clone());
+        } else {
+            by_context.remove(context);
+            if by_context.is_empty() {
+                self.namesakes.remove(name);
+            }
         }
     }
 

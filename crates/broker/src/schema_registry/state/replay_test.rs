@@ -75,9 +75,10 @@ fn lookup_finds_migrated_text_that_we_print_differently_or_reject() {
     assert_eq!(registry.register("t", json!({"schema": bad_default})), Err(42201));
     assert_eq!(registry.register("t", json!({"schema": reordered})), Ok((8, 1)));
 
+    assert_eq!(registry.lookup("s", avro("c")), Err(40403));
     registry.parse_count.set(0);
     assert_eq!(registry.lookup("s", avro("b")), Err(40403));
-    assert_eq!(registry.parse_count.get(), 0, "a miss parses each version only once");
+    assert_eq!(registry.parse_count.get(), 0, "only the first miss parses the versions");
     assert_eq!(registry.lookup("unknown", avro("b")), Err(40401));
 }
 
@@ -189,8 +190,6 @@ fn references_resolve_lazily_and_within_limits() {
     assert_eq!(resolve(4).unwrap().iter().map(|it| &it.name).collect::<Vec<_>>(), ["n1", "n2", "n3"]);
     assert_eq!(resolve(32).unwrap().len(), 31);
     assert_eq!(resolve(34).unwrap_err().code, 42209);
-    assert!(registry.state.is_referenced_by(version(1), &mut [].into(), &|it| it.version == 34));
-    assert!(!registry.state.is_referenced_by(version(2), &mut [].into(), &|it| it.version == 1));
     registry.purge("s");
     assert_eq!(registry.state.version_count(), 0);
 }

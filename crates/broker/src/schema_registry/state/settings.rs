@@ -2,15 +2,18 @@
 
 use serde_json::Value;
 
-use super::command::JsonObject;
+use super::command::{AliasSetter, JsonObject};
 use super::compatibility::LEVELS;
 use super::contract::{check_metadata, check_rule_set};
 use super::error::{RegistryError, quoted};
 use super::record::{KeyType, RecordValue};
 use super::replay::RegistryState;
-use super::subject::{GLOBAL_CONTEXT_SCOPE, check_subject, qualify, split_subject};
+use super::subject::{GLOBAL_CONTEXT_SCOPE, check_subject, qualify, scope_contains, split_subject};
+use crate::schema_format::Normalization;
 
 pub(super) const LEVEL_FIELD: &str = "compatibilityLevel";
+/// It repeats the alias, because an earlier release keeps the field when it changes the alias.
+pub(super) const ALIAS_SETTER_FIELD: &str = "ottlaAliasSetter";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -83,12 +86,42 @@ impl RegistryState {
         }
     }
 
-    pub(super) fn own_config(&self, scope: &str) -> Option<JsonObject> {
+    /// `None` if the alias was set without an authorizer, or by another registry.
+    pub(crate) fn alias_setter(&self, subject: &str) -> Option<AliasSetter> {
+        let mut config = self.stored_config(subject)?;
+        let setter = config.remove(ALIAS_SETTER_FIELD).filter(|it| it.get("alias") == config.get("alias"))?;
+        serde_json::from_value(setter).ok()
+    }
+
+    fn stored_config(&self, scope: &str) -> Option<JsonObject> {
         let RecordValue::Config { json, .. } = self.value(&KeyType::Config.key(scope))? else { return None };
-        let Value::Object(mut config) = serde_json::from_slice(json).ok()? else { return None };
-        config
-            .retain(|name, value| !value.is_null() && !matches!(name.as_str(), "subject" | "offset" | "ts"));
+        serde_json::from_slice(json).ok()
+    }
+
+    pub(super) fn own_config(&self, scope: &str) -> Option<JsonObject> {
+        let mut config = self.stored_config(scope)?;
+        config.retain(|name, value| {
+            !value.is_null() && !matches!(name.as_str(), "subject" | "offset" | "ts" | ALIAS_SETTER_FIELD)
+        });
         Some(config)
+    }
+
+    pub(super) fn normalization(&self, subject: &str, is_requested: bool) -> Normalization {
+        if is_requested {
+            Normalization::Requested
+        } else if self.effective_config(subject).get("normalize") == Some(&Value::Bool(true)) {
+            Normalization::Configured
+        } else {
+            Normalization::Off
+        }
+    }
+
+    /// `scope` and its subjects, as far as they have a mode of their own.
+    pub(crate) fn scopes_with_mode<'a>(&'a self, scope: &'a str) -> impl Iterator<Item = &'a str> {
+        let keys = self.records.range(KeyType::Mode.key(scope)..).map(|(key, _)| key);
+        keys.take_while(move |it| it.key_type == KeyType::Mode && it.name.starts_with(scope))
+            .map(|it| &*it.name)
+            .filter(move |it| scope_contains(scope, it))
     }
 
     pub(super) fn effective_config(&self, scope: &str) -> JsonObject {
@@ -131,10 +164,14 @@ fn not_configured(code: i32, scope: &str, setting: &str) -> RegistryError {
     )
 }
 
-/// Validates the body of `PUT /config`, and returns the fields to store. Unknown fields are left out, of the response too.
-pub(super) fn checked_update(scope: &str, update: &JsonObject) -> Result<JsonObject, RegistryError> {
+/// Validates the body of `PUT /config`, and returns the fields to store. Null removes a field.
+pub(super) fn checked_update(
+    scope: &str,
+    update: &JsonObject,
+    current: &JsonObject,
+) -> Result<JsonObject, RegistryError> {
     let mut accepted = JsonObject::new();
-    for (name, value) in update.iter().filter(|(_, value)| !value.is_null()) {
+    for (name, value) in update {
         let one_of = |allowed: &[&str]| {
             let found =
                 allowed.iter().find(|it| value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(it)));
@@ -143,17 +180,27 @@ pub(super) fn checked_update(scope: &str, update: &JsonObject) -> Result<JsonObj
         let name = if name == "compatibility" { LEVEL_FIELD } else { name };
         let checked = match name {
             // A client that edits the result of a GET sends both fields. `compatibility` sorts first and wins.
-            LEVEL_FIELD if !accepted.contains_key(name) => one_of(&LEVELS),
+            LEVEL_FIELD if accepted.get(name).is_some_and(|it| !it.is_null()) => continue,
+            _ if value.is_null() => Ok(Value::Null),
+            LEVEL_FIELD => one_of(&LEVELS),
             "compatibilityPolicy" => one_of(&["STRICT", "LENIENT"]),
-            "normalize" | "validateFields" | "validateRules" => {
+            "normalize" | "validateFields" | "validateNewSchemas" | "validateRules" => {
                 value.as_bool().map(Value::from).ok_or_else(|| "it must be true or false".to_owned())
+            }
+            "alias" if split_subject(scope).1.is_empty() && *value != "" => {
+                Err("only a subject can have one".to_owned())
             }
             "alias" | "compatibilityGroup" => {
                 value.as_str().map(Value::from).ok_or_else(|| "it must be a string".to_owned())
             }
             "defaultMetadata" | "overrideMetadata" => check_metadata(value).map(|()| value.clone()),
             "defaultRuleSet" | "overrideRuleSet" => check_rule_set(value).map(|()| value.clone()),
-            _ => continue,
+            // The result of a GET has the unknown fields that another registry stored.
+            _ if current.get(name) == Some(value) => continue,
+            _ => {
+                let message = format!("The setting {} is not supported", quoted(name));
+                return Err(RegistryError::new(RegistryError::INVALID_CONFIG, message));
+            }
         };
         let label = if name == LEVEL_FIELD { "compatibility level" } else { name };
         let invalid =

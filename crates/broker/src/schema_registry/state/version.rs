@@ -2,14 +2,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use twox_hash::XxHash3_64;
 
 use super::command::JsonObject;
 use super::contract::DataContract;
+use super::guid::guids;
 use super::subject::{qualify, split_subject};
-use crate::schema_format::SchemaType;
+use crate::schema_format::{KeyLevel, Origin, SchemaType};
 
 pub(crate) type Guid = [u8; 16];
 
@@ -34,9 +35,18 @@ pub(crate) struct StoredSchema {
     pub(crate) text: Arc<str>,
     pub(crate) references: Vec<Reference>,
     pub(crate) guid: Guid,
+    /// The GUID that earlier releases gave out. It differs if the schema has metadata or rules.
+    pub(super) earlier_guid: Guid,
     pub(super) contract: DataContract,
-    /// Hashes of our canonical and normalized text. Without them, each registration would parse all versions of its subject.
-    pub(super) printed_hashes: [OnceLock<u64>; 2],
+    /// The hash of the schema's search key at each level.
+    pub(super) key_hashes: [OnceLock<u64>; KeyLevel::COUNT],
+}
+
+/// A hash of the words of `text` that ignores their order and all punctuation. It finds likely matches without parsing.
+pub(super) fn word_signature(context: &str, text: &str) -> u64 {
+    let words =
+        text.as_bytes().split(|it| it.is_ascii() && !it.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+    words.chain([context.as_bytes()]).map(XxHash3_64::oneshot).fold(0, u64::wrapping_add)
 }
 
 impl StoredSchema {
@@ -46,21 +56,15 @@ impl StoredSchema {
         references: Vec<Reference>,
         contract: DataContract,
     ) -> Arc<StoredSchema> {
-        let mut md5 = Md5::new_with_prefix(text);
-        for reference in &references {
-            md5.update(&reference.name);
-            md5.update(&reference.subject);
-            md5.update(reference.version.to_be_bytes());
-        }
-        contract.hash(&mut md5);
-        let guid = md5.finalize().into();
+        let (guid, earlier_guid) = guids(text, &references, &contract);
         Arc::new(StoredSchema {
             schema_type,
             text: text.into(),
             references,
             guid,
             contract,
-            printed_hashes: Default::default(),
+            earlier_guid,
+            key_hashes: Default::default(),
         })
     }
 
@@ -84,6 +88,7 @@ pub(crate) struct SchemaVersion {
     pub(crate) id: i32,
     pub(crate) deleted: bool,
     pub(crate) schema: Arc<StoredSchema>,
+    pub(super) origin: Origin,
     pub(super) timestamp_ms: Option<i64>,
     /// The GUID that another registry stored, if it is not the one that we compute.
     pub(super) foreign_guid: Option<Guid>,
@@ -97,7 +102,7 @@ impl SchemaVersion {
     }
 
     pub(super) fn guids(&self) -> impl Iterator<Item = Guid> {
-        self.foreign_guid.into_iter().chain([self.schema.guid])
+        self.foreign_guid.into_iter().chain([self.schema.guid, self.schema.earlier_guid])
     }
 
     /// The entry of the REST API.

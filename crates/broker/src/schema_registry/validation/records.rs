@@ -81,7 +81,7 @@ pub(super) struct RecordChecker<'a> {
     is_caught_up: bool,
     /// For keys and for values, like `resolved`.
     accepted: [AcceptedPrefix; 2],
-    resolved: [SmallVec<[Resolved; 1]>; 2],
+    resolved: [SmallVec<[Resolved<'a>; 1]>; 2],
     /// What payloads may still cost. It grows with their size, so a small batch cannot take long.
     payload_steps: u64,
     /// The work so far.
@@ -146,7 +146,8 @@ impl<'a> RecordChecker<'a> {
             Some(at) => at,
             None => self.resolve(part, rule, framed)?,
         };
-        let Resolved { id, framing, payload_schema: Some((schema, message)) } = &self.resolved[part][at]
+        let Resolved { id, version, framing, payload_schema: Some((schema, message)) } =
+            &self.resolved[part][at]
         else {
             return Ok(());
         };
@@ -164,7 +165,7 @@ impl<'a> RecordChecker<'a> {
         self.steps += spent;
         result.map_err(|error| match error {
             PayloadError::BudgetExhausted => Failure::WorkLimit,
-            PayloadError::Invalid { .. } => Failure::Payload(*id, error),
+            PayloadError::Invalid { .. } => Failure::Payload(*id, version, error),
         })
     }
 
@@ -199,7 +200,13 @@ impl<'a> RecordChecker<'a> {
             Failure::Payload(..) => self.steps += PAYLOAD_ERROR_STEPS,
             Failure::Framing(_) | Failure::Unregistered(..) | Failure::TooLarge { .. } => {}
         }
-        self.findings.add_violation(index, format_args!("Invalid {}: {failure}", ["key", "value"][part]));
+        let detail =
+            if let Failure::Payload(_, version, error) = failure { Some((*version, error)) } else { None };
+        self.findings.add_violation(
+            index,
+            format_args!("Invalid {}: {failure}", ["key", "value"][part]),
+            detail,
+        );
     }
 }
 

@@ -75,7 +75,7 @@ impl Fixture {
     }
 
     fn message(&self, batch: &[u8]) -> String {
-        self.pass(batch, Effort::Full, true).message().unwrap()
+        self.pass(batch, Effort::Full, true).message(&self.state, &|_| true).unwrap()
     }
 }
 
@@ -190,14 +190,14 @@ fn a_socket_thread_neither_parses_nor_works_long() {
 
 #[test]
 fn all_violations_are_counted_and_the_first_are_described() {
-    let findings =
-        Fixture::new(&[WITH_PAYLOAD]).pass(&batch(&vec![framed(1, &[8]); 500]), Effort::Full, true);
+    let fixture = Fixture::new(&[WITH_PAYLOAD]);
+    let findings = fixture.pass(&batch(&vec![framed(1, &[8]); 500]), Effort::Full, true);
     assert_eq!((findings.invalid, findings.violations.len()), (500, VIOLATIONS_MAX));
+    let last = |readable: &str| findings.described(&fixture.state, &|it| it == readable).pop().unwrap().1;
     assert!(
-        findings.violations[0]
-            .1
-            .starts_with("Invalid value: the payload does not match schema id 1: field note: ")
+        last("t-value").starts_with("Invalid value: the payload does not match schema id 1: field note: ")
     );
+    assert_eq!(last("other"), "Invalid value: the payload does not match schema id 1");
 }
 
 #[test]

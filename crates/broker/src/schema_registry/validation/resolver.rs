@@ -19,13 +19,13 @@ const PARSE_STEPS_PER_BYTE: u64 = 2;
 pub(super) enum Failure<'a> {
     Framing(FramingError),
     Unregistered(SchemaRef, &'a SubjectRule),
-    Payload(SchemaRef, PayloadError),
+    Payload(SchemaRef, &'a SchemaVersion, PayloadError),
     TooLarge { bytes_max: usize },
     Unparsable(SchemaRef),
     WorkLimit,
 }
 
-/// The producer may lack the right to read a schema that it names, so these texts quote neither its record name nor its parse error.
+/// The producer may lack the right to read a schema that it names, so these texts quote nothing of it.
 impl fmt::Display for Failure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -37,7 +37,7 @@ impl fmt::Display for Failure<'_> {
                 write!(f, "{id} is not registered under subject {prefix}<its record name>")
             }
             Failure::Unregistered(id, SubjectRule::Any) => write!(f, "{id} is not registered"),
-            Failure::Payload(id, error) => write!(f, "the payload does not match {id}: {error}"),
+            Failure::Payload(id, ..) => write!(f, "the payload does not match {id}"),
             Failure::TooLarge { bytes_max } => write!(f, "the payload check is limited to {bytes_max} bytes"),
             Failure::Unparsable(id) => write!(f, "the broker cannot parse {id} or its references"),
             Failure::WorkLimit => f.write_str("checking the batch exceeds the work limit"),
@@ -46,8 +46,9 @@ impl fmt::Display for Failure<'_> {
 }
 
 /// A schema that passed the subject check.
-pub(super) struct Resolved {
+pub(super) struct Resolved<'a> {
     pub(super) id: SchemaRef,
+    pub(super) version: &'a SchemaVersion,
     /// The bytes that named it. Every record whose header or data starts with them resolves alike.
     pub(super) framing: SmallVec<[u8; 24]>,
     /// The schema and the index path, if payloads are checked.
@@ -69,7 +70,7 @@ impl<'a> Resolver<'a> {
         bytes: &[u8],
         may_parse: bool,
         steps: &mut u64,
-    ) -> Result<Resolved, Failure<'a>> {
+    ) -> Result<Resolved<'a>, Failure<'a>> {
         let framed = Framed::read(None, bytes).map_err(Failure::Framing)?;
         let id = framed.schema;
         let unregistered = || Failure::Unregistered(id, rule);
@@ -84,11 +85,12 @@ impl<'a> Resolver<'a> {
                 versions.find(|it| it.context() == self.rules.context)
             }
         };
-        let version = version.ok_or_else(unregistered)?;
+        let mut version = version.ok_or_else(unregistered)?;
         // Some serializers omit Protobuf's index path, so it is read only where it matters.
         if !self.rules.checks_payload && !matches!(rule, SubjectRule::RecordName(_)) {
             return Ok(Resolved {
                 id,
+                version,
                 framing: SmallVec::from_slice(&bytes[..id.encoded_bytes()]),
                 payload_schema: None,
             });
@@ -106,11 +108,12 @@ impl<'a> Resolver<'a> {
         if let SubjectRule::RecordName(prefix) = rule {
             let name = schema.record_name(&unframed.message).ok_or_else(unregistered)?;
             *steps += name.len() as u64;
-            version_under(state, &format!("{prefix}{name}"), id).ok_or_else(unregistered)?;
+            version = version_under(state, &format!("{prefix}{name}"), id).ok_or_else(unregistered)?;
         }
         let framing = SmallVec::from_slice(&bytes[..bytes.len() - unframed.payload.len()]);
         Ok(Resolved {
             id,
+            version,
             framing,
             payload_schema: self.rules.checks_payload.then_some((schema, unframed.message)),
         })

@@ -15,7 +15,7 @@ use super::event::{AuditEvent, AuditLine};
 use crate::env::disk::OpenMode;
 use crate::env::{Clock, Disk, Env, File};
 use crate::telemetry::Repeats;
-use crate::telemetry::text::json_value;
+use crate::telemetry::text::{json_line, json_value};
 
 pub(super) const QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The pause between two writes, which bounds the number of fsyncs.
@@ -123,7 +123,7 @@ impl AuditWriter {
     }
 
     fn line(&self, event: AuditEvent<'_>) -> Vec<u8> {
-        let mut line = json_value(&AuditLine { timestamp: self.clock.now(), event }).to_string().into_bytes();
+        let mut line = json_line(&json_value(&AuditLine { timestamp: self.clock.now(), event })).into_bytes();
         line.push(b'\n');
         line
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, Purpose};
 use super::identity::Identities;
 use super::principal_rules::PrincipalRules;
 use super::settings::{ClientAuth, Settings};
@@ -41,8 +41,9 @@ pub(super) struct Configs {
     /// The setting that errors about the certificates name.
     pub(super) keystore_key: &'static str,
     pub(super) warnings: Vec<String>,
+    pub(super) settings: Settings,
     trust: Arc<Trust>,
-    settings: Settings,
+    time: Arc<CertificateClock>,
     keystore_fingerprint: Option<[u8; 32]>,
     truststore_fingerprint: Option<[u8; 32]>,
 }
@@ -98,27 +99,12 @@ PrincipalRules::parse("DEFAULT")
         });
         let unusable = |error: rustls::Error| config.error("ssl.enabled.protocols", error.to_string());
 
-        let server = ServerConfig::builder_with_details(Arc::clone(&provider), time.clone())
-            .with_protocol_versions(&settings.server_versions)
-            .map_err(unusable)?;
-        let is_required = settings.client_auth == ClientAuth::Required;
-        let server = if checks_clients {
-            server.with_client_cert_verifier(Arc::new(ClientVerifier {
-                trust: Arc::clone(&trust),
-                is_required,
-            }))
-        } else {
-            server.with_no_client_auth()
-        };
-        let mut server = server.with_cert_resolver(identities.clone());
-        server.ignore_client_order = true;
-        // A resumed session would skip the check of a certificate that has expired since. Kafka's connections are long-lived anyway.
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
+        let server =
+            server_config(&provider, &time, &settings, &identities, &trust, Vec::new()).map_err(unusable)?;
 
         let verifier =
             ServerVerifier { trust: Arc::clone(&trust), checks_host_name: settings.checks_host_name };
-        let mut client = ClientConfig::builder_with_details(provider, time)
+        let mut client = ClientConfig::builder_with_details(provider, time.clone())
             .with_protocol_versions(&settings.client_versions)
             .map_err(unusable)?
             .dangerous()
@@ -133,12 +119,41 @@ PrincipalRules::parse("DEFAULT")
             identities,
             keystore_key: keystore.as_ref().map_or(KEYSTORE_LOCATION, |source| source.key),
             warnings,
-            trust,
             settings,
+            trust,
+            time,
             keystore_fingerprint: keystore.as_ref().map(Source::fingerprint),
             truststore_fingerprint: truststore.as_ref().map(Source::fingerprint),
         })
     }
+}
+
+fn server_config(
+    provider: &Arc<CryptoProvider>,
+    time: &Arc<CertificateClock>,
+    settings: &Settings,
+    identities: &Arc<Identities>,
+    trust: &Arc<Trust>,
+    other_trusts: Vec<Arc<Trust>>,
+) -> Result<ServerConfig, rustls::Error> {
+    let server = ServerConfig::builder_with_details(Arc::clone(provider), time.clone())
+        .with_protocol_versions(&settings.server_versions)?;
+    let server = if settings.client_auth == ClientAuth::None {
+        server.with_no_client_auth()
+    } else {
+        let is_required = settings.client_auth == ClientAuth::Required;
+        server.with_client_cert_verifier(Arc::new(ClientVerifier::new(
+            Arc::clone(trust),
+            other_trusts,
+            is_required,
+        )))
+    };
+    let mut server = server.with_cert_resolver(identities.clone());
+    server.ignore_client_order = true;
+    // A resumed session would skip the check of a certificate that has expired since. Kafka's connections are long-lived anyway.
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok(server)
 }
 
 /// The system's CAs. One that cannot be used is skipped, because the operator has not chosen it.
@@ -153,8 +168,27 @@ impl Configs {
         self.settings.client_auth == ClientAuth::Required
     }
 
-    pub(super) fn has_truststore_of(&self, other: &Configs) -> bool {
-        self.truststore_fingerprint == other.truststore_fingerprint
+    /// The server's configuration, extended to the client certificates that `others` trust.
+    pub(super) fn server_trusting(
+        &self,
+        others: &[Arc<Configs>],
+    ) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let differing = others.iter().filter(|it| it.truststore_fingerprint != self.truststore_fingerprint);
+        let trusts: Vec<Arc<Trust>> = differing.map(|it| Arc::clone(&it.trust)).collect();
+        if trusts.is_empty() || self.settings.client_auth == ClientAuth::None {
+            return Ok(Arc::clone(&self.server));
+        }
+        let provider = self.server.crypto_provider();
+        server_config(provider, &self.time, &self.settings, &self.identities, &self.trust, trusts)
+            .map(Arc::new)
+    }
+
+    pub(super) fn verify_client(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), rustls::Error> {
+        Ok(self.trust.verify(leaf, intermediates, Purpose::Client, None, self.time.now())?)
     }
 
     pub(super) fn has_truststore(&self) -> bool {

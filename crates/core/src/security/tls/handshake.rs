@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::UnbufferedClientConnection;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::failure;
 use super::stream::{ScratchPool, Session, Side, TlsStream, is_transient};
+use super::{ClientCertificate, failure};
 use crate::env::Conn;
 use crate::env::net::BoxFuture;
 
@@ -31,12 +31,12 @@ pub(super) async fn accept(
     conn: Box<dyn Conn>,
     pool: &Arc<ScratchPool>,
     budget: &Semaphore,
-) -> io::Result<(Box<dyn Conn>, Option<CertificateDer<'static>>)> {
+) -> io::Result<(Box<dyn Conn>, Option<ClientCertificate>)> {
     // A connection that sends nothing costs no TLS state.
     poll_fn(|cx| conn.poll_read_ready(cx)).await?;
     let session = start(UnbufferedServerConnection::new(config))?;
     let session = complete(session, &*conn, pool, Some(budget)).await?;
-    let certificate = session.common().peer_certificates().and_then(<[_]>::first).cloned();
+    let certificate = session.common().peer_certificates().and_then(ClientCertificate::of_chain);
     Ok((Box::new(TlsStream::new(conn, Arc::clone(pool), session)), certificate))
 }
 

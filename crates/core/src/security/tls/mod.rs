@@ -5,6 +5,7 @@
 
 mod ber;
 mod certificate;
+mod client_certificate;
 mod configs;
 mod distinguished_name;
 mod failure;
@@ -28,7 +29,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 
-use self::certificate::Certificate;
+pub use self::client_certificate::ClientCertificate;
 use self::configs::{Configs, Inputs};
 pub use self::failure::explain;
 pub use self::source::stores_as_pem;
@@ -36,7 +37,6 @@ pub(crate) use self::store::decode_private_key;
 pub use self::stream::PLAINTEXT_OFFSET;
 use self::stream::ScratchPool;
 use super::{ListenerConfig, Principal, SecurityConfigError};
-use crate::config::property::one_line;
 use crate::env::{Conn, Env};
 
 /// What a node does with the TLS settings of a listener.
@@ -83,26 +83,13 @@ impl TlsContext {
         let configs = self.configs.load_full();
         let (conn, certificate) =
             handshake::accept(Arc::clone(&configs.server), conn, &self.scratch, &self.stalled_bytes).await?;
-        let Some(certificate) = certificate else { return Ok((conn, None)) };
-        let rejected = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let subject = Certificate::parse(&certificate).and_then(|it| it.subject()).map_err(rejected)?;
-        // SASL replaces this principal, so a subject that no rule matches must not fail the connection.
-        let name =
-            configs.principal_rules.apply(&subject).or_else(|| self.usage.has_sasl.then(|| subject.clone()));
-        let name = name.ok_or_else(|| {
-            rejected(format!("no rule of ssl.principal.mapping.rules applies to {}", one_line(&subject)))
-        })?;
-        Ok((conn, Some(Principal::user(&name))))
+        let principal = certificate.map(|it| it.principal(&configs, self.usage.has_sasl)).transpose();
+        Ok((conn, principal.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?))
     }
 
     /// True if `ssl.client.auth=required` is in effect.
     pub fn requires_certificate(&self) -> bool {
         self.configs.load().requires_certificate()
-    }
-
-    /// True if both listeners trust the same issuers.
-    pub fn has_truststore_of(&self, other: &TlsContext) -> bool {
-        self.configs.load().has_truststore_of(&other.configs.load())
     }
 
     /// The settings of [`TlsContext::connect`], for a library that opens its own connections.

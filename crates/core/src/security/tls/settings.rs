@@ -37,6 +37,9 @@ pub(super) struct Settings {
     pub(super) client_auth: ClientAuth,
     pub(super) checks_host_name: bool,
     pub(super) principal_rules: String,
+    /// Whether these are set with the listener's prefix.
+    pub(super) has_own_principal_rules: bool,
+    pub(super) has_own_truststore: bool,
     /// What is configured and has no effect.
     pub(super) warnings: Vec<String>,
 }
@@ -70,6 +73,9 @@ impl Settings {
             client_auth: client_auth(config, usage, &mut warnings)?,
             checks_host_name: checks_host_name(config, usage, &mut warnings)?,
             principal_rules: config.get("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
+            has_own_principal_rules: config.is_own("ssl.principal.mapping.rules"),
+            has_own_truststore: config.is_own("ssl.truststore.location")
+                || config.is_own("ssl.truststore.certificates"),
             warnings,
         })
     }

@@ -34,11 +34,7 @@ impl Trust {
             // An entry that AWS-LC cannot decode is the anchor of no path, and must not make the other entries unusable.
             certificates.push((path::name_hashes(&der).map_or(0, |names| names.subject), der));
         }
-        // Java rejects handshake messages above 32 KiB. An empty list lets a client send any certificate.
-        if subjects.iter().map(|subject| 2 + subject.as_ref().len()).sum::<usize>() > 8 << 10 {
-            subjects.clear();
-        }
-        Ok(Trust { certificates, subjects })
+        Ok(Trust { certificates, subjects: bounded(subjects) })
     }
 
     /// Checks a peer's chain, and that it is valid for `host` if there is one.
@@ -122,6 +118,19 @@ impl Trust {
         }
         Err(cause)
     }
+}
+
+/// The subjects to send if a certificate from any of `stores` is accepted.
+pub(super) fn joint_subjects<'a>(stores: impl Iterator<Item = &'a Arc<Trust>>) -> Vec<DistinguishedName> {
+    let lists: Option<Vec<&[DistinguishedName]>> =
+        stores.map(|it| (!it.subjects.is_empty()).then_some(&it.subjects[..])).collect();
+    bounded(lists.unwrap_or_default().concat())
+}
+
+/// Java rejects handshake messages above 32 KiB. An empty list lets a client send any certificate.
+fn bounded(subjects: Vec<DistinguishedName>) -> Vec<DistinguishedName> {
+    let bytes: usize = subjects.iter().map(|subject| 2 + subject.as_ref().len()).sum();
+    if bytes > 8 << 10 { Vec::new() } else { subjects }
 }
 
 /// The checks that AWS-LC leaves to its caller. `path` leads from the peer's certificate to the anchor.

@@ -103,8 +103,19 @@ impl ServerCertVerifier for ServerVerifier {
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    pub(super) trust: Arc<Trust>,
-    pub(super) is_required: bool,
+    trust: Arc<Trust>,
+    /// The trust stores of other listeners, any of which may accept the certificate instead.
+    others: Vec<Arc<Trust>>,
+    /// The subjects of all trust stores, if there are several.
+    subjects: Option<Vec<DistinguishedName>>,
+    is_required: bool,
+}
+
+impl ClientVerifier {
+    pub(super) fn new(trust: Arc<Trust>, others: Vec<Arc<Trust>>, is_required: bool) -> ClientVerifier {
+        let subjects = (!others.is_empty()).then(|| trust::joint_subjects(others.iter().chain([&trust])));
+        ClientVerifier { trust, others, subjects, is_required }
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -113,7 +124,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.trust.subjects
+        self.subjects.as_ref().unwrap_or(&self.trust.subjects)
     }
 
     fn verify_client_cert(
@@ -122,7 +133,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(leaf, intermediates, Purpose::Client, None, now)?;
+        let verify = |trust: &Arc<Trust>| trust.verify(leaf, intermediates, Purpose::Client, None, now);
+        verify(&self.trust)
+            .or_else(|error| self.others.iter().find_map(|it| verify(it).ok()).ok_or(error))?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -197,8 +197,12 @@ impl Visit<'_> {
     }
 
     async fn wait_for_turn(&self, session: Option<&Session>) -> Result<Permits, Rejection> {
-        let limits: Vec<_> =
-            session.map(|it| &it.requests).into_iter().chain([&self.console.requests]).cloned().collect();
+        let limits: Vec<_> = session
+            .into_iter()
+            .flat_map(|it| &it.requests)
+            .chain([&self.console.requests])
+            .cloned()
+            .collect();
         let acquire = async {
             let mut permits = Vec::new();
             for limit in limits {

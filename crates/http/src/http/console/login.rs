@@ -56,9 +56,7 @@ impl Visit<'_> {
         let (console, now) = (self.console, self.console.env.clock.now());
         let mut ids = console.cookies.session.tokens(&self.head.headers).filter(|_| self.is_confidential());
         let session = ids.find_map(|id| console.sessions.find(id, now))?;
-        let lacks_certificate = session.login.is_by_certificate()
-            && self.client.certificate.as_ref() != Some(&session.login.principal);
-        (!lacks_certificate).then_some(session)
+        self.methods().still_allow(&session.login).then_some(session)
     }
 
     /// The response to a request without a session.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,11 +19,14 @@ const SESSIONS_MAX: usize = 1024;
 /// One user cannot evict the sessions of all others by logging in repeatedly.
 const SESSIONS_PER_USER_MAX: usize = 32;
 const REQUESTS_PER_SESSION_MAX: usize = 8;
+/// One user cannot take all of the console's requests by opening more sessions.
+const REQUESTS_PER_USER_MAX: usize = super::REQUESTS_MAX / 2;
 
 pub(super) struct Session {
     pub(super) login: Login,
     pub(super) csrf_token: String,
-    pub(super) requests: Arc<Semaphore>,
+    /// The limits of the session and of its user.
+    pub(super) requests: [Arc<Semaphore>; 2],
     key: Key,
     created: Instant,
     last_used: Mutex<Instant>,
@@ -40,11 +43,13 @@ pub(super) struct Sessions {
     idle_max: Duration,
     age_max: Duration,
     by_key: Mutex<BTreeMap<Key, Arc<Session>>>,
+    /// By principal. A request in progress keeps its limit alive after the logout.
+    user_requests: Mutex<BTreeMap<Arc<str>, Weak<Semaphore>>>,
 }
 
 impl Sessions {
     pub(super) fn new(idle_max: Duration, age_max: Duration) -> Sessions {
-        Sessions { idle_max, age_max, by_key: Mutex::default() }
+        Sessions { idle_max, age_max, by_key: Mutex::default(), user_requests: Mutex::default() }
     }
 
     /// Returns the id of the new session. At a limit, it evicts the session that has been unused for longest.
@@ -59,12 +64,23 @@ impl Sessions {
         if let Some(evicted) = candidates.min_by_key(|it| *it.last_used.lock()).map(|it| it.key) {
             sessions.remove(&evicted);
         }
-        let (key, requests) = (key_of(&id), Arc::new(Semaphore::new(REQUESTS_PER_SESSION_MAX)));
+        let key = key_of(&id);
+        let requests =
+            [Arc::new(Semaphore::new(REQUESTS_PER_SESSION_MAX)), self.requests_of(login.principal.text())];
         sessions.insert(
             key,
             Arc::new(Session { login, csrf_token, requests, key, created, last_used: Mutex::new(created) }),
         );
         Ok(id)
+    }
+
+    fn requests_of(&self, principal: &Arc<str>) -> Arc<Semaphore> {
+        let mut limits = self.user_requests.lock();
+        limits.retain(|_, limit| limit.strong_count() > 0);
+        let limit = limits.get(principal).and_then(Weak::upgrade);
+        let limit = limit.unwrap_or_else(|| Arc::new(Semaphore::new(REQUESTS_PER_USER_MAX)));
+        limits.insert(Arc::clone(principal), Arc::downgrade(&limit));
+        limit
     }
 
     /// Finds a valid session, and counts that as its use.
@@ -111,6 +127,21 @@ mod tests {
             assert_eq!(sessions.find(&busy, 0).is_some(), minute < 5, "{minute}");
             assert!(minute != 2 || sessions.find(&idle, 0).is_none());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_sessions_of_a_user_share_a_limit_that_outlives_the_logout() {
+        let sessions = Sessions::new(MINUTE, MINUTE);
+        let session = |user| sessions.find(&log_in(&sessions, user), 0).unwrap();
+        let first = session("alice");
+        let _stalled =
+            Arc::clone(&first.requests[1]).try_acquire_many_owned(REQUESTS_PER_USER_MAX as u32).unwrap();
+        sessions.end(&first);
+        drop(first);
+        assert_eq!(
+            ["alice", "bob"].map(|user| session(user).requests[1].available_permits()),
+            [0, REQUESTS_PER_USER_MAX]
+        );
     }
 
     #[tokio::test(start_paused = true)]
