@@ -1,22 +1,11 @@
 //! The mirror that a failback creates, and what the command rejects or reports.
 
+use super::switch::request;
 use super::*;
 use crate::admin::mirrors::{FailbackTopic, SwitchRequest, Switched};
 use crate::admin::{AdminError, Target, group_offsets, groups::Group};
 use crate::schema::api::ConsumerGroupHeartbeatRequest;
 use crate::schema::text;
-
-fn request(mirror: &str, topic: Option<&str>) -> SwitchRequest {
-    SwitchRequest {
-        mirror: mirror.to_owned(),
-        topics: topic.map(|it| vec![it.to_owned()]),
-        dry_run: false,
-        accepts_differences: false,
-        accepts_acl_differences: false,
-        timeout: ROUNDS,
-        on_progress: |_| {},
-    }
-}
 
 async fn fail_back(
     net: &SimNet,
@@ -167,6 +156,24 @@ fn a_cancellation_turns_acls_off_in_a_mirror_that_keeps_copies() {
         target.reaches("own", TopicState::Fenced).await;
         mirrors::cancel_failback(&target.admin, &request("dr", None)).await.unwrap();
         assert!(stored(target, "dr").await == MirrorOptions::default());
+    });
+}
+
+#[test]
+fn a_whole_failback_names_what_its_source_user_may_not_describe() {
+    with_clusters(1, async |net, source, target| {
+        source.create("hidden", &[]).await;
+        target.mirror(source, MirrorOptions::default()).await;
+        fail_over(target, "dr", None, "hidden").await;
+        target.add_acls(&[acl("DENY", "ALL", "hidden")]).await;
+        sleep(ROUNDS).await;
+        let settings =
+            ClientSettings { props: props(&[("bootstrap.servers", "target-1:9092")]), ..Default::default() };
+        let user = Box::pin(AdminClient::connect(&env(&net.host("user"), "user"), &settings)).await.unwrap();
+        let (cli, other) = (env(net, "cli"), access("target-1:9092"));
+        let dry_run = SwitchRequest { dry_run: true, ..request("back", None) };
+        let done = Box::pin(mirrors::failback(&cli, &source.admin, &user, &other, &dry_run)).await.unwrap();
+        assert_warns(&done, "skips hidden, which the user of --source-config may not describe");
     });
 }
 

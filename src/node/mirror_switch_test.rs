@@ -8,7 +8,7 @@ use crate::schema::api::ConsumerGroupHeartbeatRequest;
 use crate::schema::text;
 use crate::wire::records::BatchBuilder;
 
-fn request(mirror: &str, topic: Option<&str>) -> mirrors::SwitchRequest {
+pub(super) fn request(mirror: &str, topic: Option<&str>) -> mirrors::SwitchRequest {
     let topics = topic.map(|it| vec![it.to_owned()]);
     mirrors::SwitchRequest {
         mirror: mirror.to_owned(),

@@ -22,7 +22,7 @@ use super::verify::report::AclIssue;
 use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
-    describe_one, failback_effects, saved_access, share_rewind,
+    describe_one, failback_effects, hidden_topics, saved_access, share_rewind,
 };
 use crate::admin::cluster::{self, EndpointType};
 use crate::admin::items::{ItemResult, item_error};
@@ -127,8 +127,10 @@ pub async fn failback(
     let ours = describe(client, &MirrorQuery::default()).await?;
     let theirs = failback_candidates(client, other).await?;
     let locals = topics::describe(client, None).await?;
+    let mut hidden = None;
     if request.topics.is_none() {
-        Box::pin(reject_hidden_topics(client, &theirs, &locals)).await?;
+        Box::pin(hidden_topics::reject_local(client, &theirs, &locals)).await?;
+        hidden = Box::pin(hidden_topics::warn_of_remote(other, &theirs, &locals)).await?;
     }
     let check = FailbackCheck::new(client, other, [ours.scanning_brokers(), theirs.scanning_brokers()]);
     let run = Failback { env, client, other, request, theirs: &theirs, check, checked: Mutex::default() };
@@ -145,7 +147,7 @@ pub async fn failback(
         pending: theirs.topics().filter(|it| matches!(results.get(&it.name), Some(Ok(Some(_))))).collect(),
         is_whole: request.topics.is_none() && results.values().all(Result::is_ok),
     };
-    let (mut options, mut warnings, mut access) = (None, Vec::new(), Verdict::default());
+    let (mut options, mut warnings, mut access) = (None, Vec::from_iter(hidden), Verdict::default());
     if !reversal.copies.is_empty() && (reversal.is_whole || !pairs.is_empty()) {
         let (mut wanted, mut found) = reversal.options().map_err(AdminError::Other)?;
         warnings.append(&mut found);
@@ -181,29 +183,6 @@ pub async fn failback(
         topics: topics.collect(),
         warnings: [run.verdict(&access).warnings, warnings, share_warnings, gap_warnings].concat(),
     })
-}
-
-/// A listing omits the topics that the user may not describe. They would pass for deleted ones, and stay writable in both clusters.
-async fn reject_hidden_topics(
-    client: &AdminClient,
-    theirs: &Overview,
-    locals: &[Topic],
-) -> Result<(), AdminError> {
-    let is_absent = |name: &&String| locals.binary_search_by(|it| it.name.cmp(name)).is_err();
-    let absent: Vec<_> = theirs.topics().map(|it| &it.name).filter(is_absent).cloned().collect();
-    if absent.is_empty() {
-        return Ok(());
-    }
-    let mut hidden = topics::describe(client, Some(&absent)).await?;
-    hidden.retain(|it| it.error.as_ref().is_some_and(|it| it.code == ErrorCode::TopicAuthorizationFailed));
-    if hidden.is_empty() {
-        return Ok(());
-    }
-    let why = format!(
-        "A failback of all topics needs Describe on {}. Select the others with --topics",
-        summary(&Vec::from_iter(hidden.into_iter().map(|it| it.name)))
-    );
-    Err(KafkaError::new(ErrorCode::TopicAuthorizationFailed, why).into())
 }
 
 /// Gives each topic that would have changed its own obstacles, or else those of the others.

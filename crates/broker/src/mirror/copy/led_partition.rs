@@ -86,9 +86,8 @@ impl LedState {
         self.empty_at.max(self.topic.created_at)
     }
 
-    /// The longest time for which the source may have had the records that the copy lacks.
     pub(super) fn lag_ms(&self, now: Ms) -> Ms {
-        now - self.began_at().max(self.progress.written_after(now).unwrap_or(0))
+        super::tombstones::lag_ms(now, self.began_at(), self.progress.written_after(now))
     }
 
     /// Keeps a `delete.retention.ms` that the lag exceeds, because a higher one may be synced before the next fetch finds the gap.

@@ -26,6 +26,11 @@ pub(super) fn has_gap(records: &[u8], mut log_end: Offset) -> bool {
     false
 }
 
+/// The longest time for which the source may have had the records that the copy lacks.
+pub(super) fn lag_ms(now: Ms, began_at: Ms, written_after: Option<Ms>) -> Ms {
+    now - written_after.map_or(began_at, |at| at.max(began_at))
+}
+
 pub(super) struct GapCheck {
     pub(super) now: Ms,
     pub(super) delete_retention_ms: Ms,
@@ -52,7 +57,7 @@ impl GapCheck {
     }
 
     fn age(&self) -> Ms {
-        self.now - self.written_after.map_or(self.began_at, |at| at.max(self.began_at))
+        lag_ms(self.now, self.began_at, self.written_after)
     }
 
     /// Checks the `records` that take the log to `end`. `open` has the producers with an open transaction in the copy.

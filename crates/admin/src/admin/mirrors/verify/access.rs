@@ -36,7 +36,7 @@ impl AclIndex {
         }
     }
 
-    fn new(acls: Vec<Acl>) -> AclIndex {
+    pub(in crate::admin::mirrors) fn new(acls: Vec<Acl>) -> AclIndex {
         let mut index = AclIndex::default();
         for acl in acls {
             let (patterns, name) = match (acl.pattern.pattern_type, acl.pattern.name.as_str()) {
@@ -52,6 +52,18 @@ impl AclIndex {
                 .push(acl);
         }
         index
+    }
+
+    /// The principals that may read `topic` from a host from which they may not read `other`.
+    pub(in crate::admin::mirrors) fn further_readers(&self, topic: &str, other: &str) -> Vec<String> {
+        let (wider, narrower) = (self.rules("TOPIC", topic), self.rules("TOPIC", other));
+        let both = || wider.iter().chain(&narrower);
+        let hosts: BTreeSet<&str> = both().flat_map(|it| it.1).map(|it| it.0).collect_btree();
+        let principals: BTreeSet<&str> = both().map(|it| *it.0).collect_btree();
+        let gains = |name: &&str| {
+            hosts.iter().any(|it| allows(&wider, name, it, "READ") && !allows(&narrower, name, it, "READ"))
+        };
+        principals.into_iter().filter(gains).map(str::to_owned).collect()
     }
 
     fn literal_names(&self, kind: &str) -> impl Iterator<Item = &String> {
