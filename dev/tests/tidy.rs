@@ -145,6 +145,7 @@ const KEEPING: &[(&str, &str)] = &[
     ("src/env/read_buffer.rs", "room to read into, of one size"),
     ("src/sim/panics.rs", "what a run has panicked with, by thread, set anew for each"),
     ("src/telemetry/log_level.rs", "the log is the process's"),
+    ("src/telemetry/recent_lines.rs", "the log is the process's"),
     ("src/types/planted.rs", "the simulator's, by thread, set anew for each run"),
     ("src/types/threshold.rs", "the simulator's, by thread, set for each run"),
     ("src/wire/compress.rs", "room and tables of codecs; what comes out does not depend on them"),

@@ -255,7 +255,7 @@ impl Node {
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
         let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
         if let Some(monitor) = &monitoring.monitor {
-            monitor.attach(env, &broker);
+            monitor.attach(env, &broker, &to_brokers.net);
             let memory = Arc::clone(reception.request_memory());
             monitor.watch_request_memory(move || memory.usage());
             reception.stats = Some(Arc::clone(&monitor.requests));

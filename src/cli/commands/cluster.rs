@@ -8,6 +8,7 @@ mod log_dirs;
 
 use std::process::ExitCode;
 
+use super::interrupt::interrupted;
 use super::moves::{self, MoveOptions, parse_rate};
 use super::output::{Confirmation, Output};
 use super::{CommonArgs, Context, json};
@@ -17,6 +18,7 @@ use crate::admin::partition_states::partition_states;
 use crate::admin::{AdminClient, AdminError, health, reassignment};
 use crate::cli::Environment;
 use crate::env::Env;
+use crate::telemetry::text::counted;
 use crate::types::NodeId;
 
 #[derive(clap::Args)]
@@ -31,8 +33,12 @@ pub(in crate::cli) struct ClusterArgs {
 enum Action {
     /// Show the brokers and the controllers
     Describe,
-    /// List the problems of the cluster; the exit status is 1 if there are any
-    Health,
+    /// Try what clients do, and list the problems; the exit status is 1 if there are any
+    Health {
+        /// Also produce and consume through every broker, on a temporary topic
+        #[arg(long)]
+        probe: bool,
+    },
     /// Spread data and leaders evenly over the brokers and racks
     Balance(MoveArgs),
     /// Move all replicas off a broker
@@ -68,7 +74,7 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterAr
         let client = context.connect().await?;
         match &args.action {
             Action::Describe => describe(context.out, &client).await,
-            Action::Health => check_health(context.out, &client).await,
+            Action::Health { probe } => check_health(context, &client, *probe).await,
             Action::Balance(args) => rearrange(context, &client, None, args).await,
             Action::Drain { broker, args } => rearrange(context, &client, Some(*broker), args).await,
             Action::Decommission(args) => decommission::run(context.out, &client, args).await,
@@ -138,8 +144,12 @@ async fn describe(out: &Output, client: &AdminClient) -> Result<(), AdminError> 
     Ok(())
 }
 
-async fn check_health(out: &Output, client: &AdminClient) -> Result<(), AdminError> {
-    let diagnosis = health::diagnose(client).await?;
+async fn check_health(context: &Context<'_>, client: &AdminClient, probes: bool) -> Result<(), AdminError> {
+    let (out, mut diagnosis) = (context.out, health::diagnose(client).await?);
+    if probes {
+        let passed = Box::pin(health::probe(context.env, client, &mut diagnosis, interrupted()?)).await?;
+        out.note(&format!("The probe produced and consumed a record through {}.", counted(passed, "broker")));
+    }
     let (status, findings) = (diagnosis.status(), diagnosis.findings());
     let problems: Vec<_> = (diagnosis.items.iter())
         .filter(|(code, _)| code.info().severity == Severity::Problem || **code == health::Code::Incomplete)

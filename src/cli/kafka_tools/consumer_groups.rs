@@ -248,7 +248,7 @@ async fn describe(
             [member.map(|it| &it.id), member.map(|it| &it.host), member.map(|it| &it.client_id)].map(or_dash);
         rows.push([id.clone()].into_iter().chain(position).chain(member).collect());
     };
-    for ((topic, index), it) in group_offsets::positions(client, group).await? {
+    for ((topic, index), it) in group_offsets::kafka_positions(client, group).await? {
         add(
             [topic, index.to_string(), or_dash(it.offset), or_dash(it.end_offset), or_dash(it.lag)],
             it.member,

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use ottla_core::telemetry::recent_lines::RECENT_LINES;
 use parking_lot::Mutex;
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 use super::format::{Content, LogFormat};
@@ -41,7 +42,12 @@ impl<S: Subscriber> Layer<S> for LogOutput {
         self.flush(false);
         let (content, now) = (Content::of(event), self.clock.now());
         if self.limiter.lock().admit(event.metadata(), &content.message, now) {
-            (self.write)(&content.line(self.format, now, event.metadata()));
+            let metadata = event.metadata();
+            let line = content.line(self.format, now, metadata);
+            if *metadata.level() <= Level::WARN {
+                RECENT_LINES.record(now, metadata.target(), *metadata.level() == Level::ERROR, &line);
+            }
+            (self.write)(&line);
         }
     }
 }

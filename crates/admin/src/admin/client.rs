@@ -158,6 +158,11 @@ impl AdminClient {
         }
     }
 
+    /// A [sibling](AdminClient::sibling) with another client id.
+    pub(super) fn sibling_named(&self, client_id: &str) -> AdminClient {
+        AdminClient { client_id: client_id.into(), ..self.sibling() }
+    }
+
     /// Up to `count` advertised addresses that are valid as bootstrap servers.
     pub fn broker_addresses(&self, count: usize) -> Vec<String> {
         let is_valid = |it: &String| {

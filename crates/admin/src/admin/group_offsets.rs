@@ -94,8 +94,29 @@ pub async fn committed<'a>(
     attempts.await
 }
 
-/// The offset, lag and member of each partition that has an offset or is assigned.
+/// The offset, lag and member of each partition that has an offset or is assigned. The lag leaves out deleted records.
 pub async fn positions<'a>(
+    client: &AdminClient,
+    group: &'a Group,
+) -> Result<BTreeMap<Partition, Position<'a>>, AdminError> {
+    let mut positions = kafka_positions(client, group).await?;
+    let lagging = positions.iter().filter(|(_, it)| it.lag.is_some_and(|lag| lag > 0));
+    let lagging: Vec<_> = lagging.map(|(partition, _)| partition.clone()).collect();
+    if lagging.is_empty() {
+        return Ok(positions);
+    }
+    for (partition, start) in topics::offsets_at(client, &lagging, EARLIEST).await? {
+        if let (Ok(start), Some(Position { lag: Some(lag), end_offset: Some(end), .. })) =
+            (start, positions.get_mut(&partition))
+        {
+            *lag = end.saturating_sub(start).clamp(0, *lag);
+        }
+    }
+    Ok(positions)
+}
+
+/// [`positions`] as Kafka's tools print them: the lag includes deleted records.
+pub async fn kafka_positions<'a>(
     client: &AdminClient,
     group: &'a Group,
 ) -> Result<BTreeMap<Partition, Position<'a>>, AdminError> {

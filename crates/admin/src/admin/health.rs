@@ -1,21 +1,27 @@
 //! The diagnosis of a cluster, which `cluster health`, `explain`, `/health/cluster`, the console and the log all show.
 //!
 //! A client (`gather`) or a node (`monitoring::diagnosis`) collects [`Evidence`], and the pure [`Diagnosis::of`] turns it into findings.
-//! A check that could not run is evidence too, so that it is never taken for health.
+//! A check that could not run is evidence too, so that it is never taken for health. Known causes cannot cover every outage, so both then
+//! run the [`trial`], which sends what clients send.
 
 mod gather;
 mod mirrors;
+mod probe;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_core::health::exits;
+pub use ottla_core::health::trial::{BrokerFailure, CLIENT_ID, COORDINATORS_MAX, TrialPlan};
 pub use ottla_core::health::{
     Code, Conditions, ExitNotice, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
 };
 
 pub use self::gather::{controller_state, describe_rejections, diagnose};
 pub use self::mirrors::add_mirrors;
+pub use self::probe::probe;
+pub use self::trial::{check_identity, trial};
 use super::explain::{Finding, Severity};
 use crate::telemetry::text::counted;
 use crate::types::{Ms, NodeId};
@@ -78,6 +84,8 @@ pub struct Diagnosis {
     has_controller: bool,
     responding: BTreeSet<NodeId>,
     unreachable: BTreeSet<NodeId>,
+    /// The brokers that report a problem with their disks or logs.
+    impaired: BTreeSet<NodeId>,
 }
 
 impl Status {
@@ -159,6 +167,8 @@ impl Diagnosis {
         self.responding.extend(broker);
         for (name, occurrences) in conditions.0 {
             let known = Code::named(&name);
+            let is_storage = |code| (Code::LogDirectoryFailed..=Code::UnreadablePartitions).contains(&code);
+            self.impaired.extend(broker.filter(|_| known.is_some_and(is_storage)));
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
                 let (code, item) = match (known, broker) {
@@ -190,7 +200,8 @@ impl Diagnosis {
     pub fn status(&self) -> Status {
         if !self.codes(Severity::Problem).is_empty() {
             Status::Unhealthy
-        } else if self.responding.is_empty() || self.has(Code::Incomplete) || self.has(Code::LimitedEvidence)
+        } else if self.responding.is_empty()
+            || [Code::Incomplete, Code::LimitedEvidence, Code::TrialSkipped].iter().any(|it| self.has(*it))
         {
             Status::Unknown
         } else {
@@ -214,7 +225,13 @@ impl Diagnosis {
         let findings = self.items.iter().map(|(code, items)| {
             let info = code.info();
             let more = (items.len() > EVIDENCE_MAX).then(|| format!("{} more", items.len() - EVIDENCE_MAX));
-            let evidence = items.iter().take(EVIDENCE_MAX).cloned().chain(more).collect();
+            let shown = most_useful(items, EVIDENCE_MAX).into_iter().map(|item| match code {
+                // A bare id would read as a count.
+                Code::BrokersDown => format!("broker {item}"),
+                Code::ControllersLagging => format!("controller {item}"),
+                _ => item.to_owned(),
+            });
+            let evidence = shown.chain(more).collect();
             let named = match code {
                 Code::NodeExited => items.iter().find_map(|it| exits::runbook_of(it)),
                 _ => None,
@@ -233,7 +250,7 @@ impl Diagnosis {
     pub fn message(&self, code: Code) -> String {
         let items = self.items.get(&code).map(Vec::as_slice).unwrap_or_default();
         let more = if items.len() > EXAMPLES_MAX { ", ..." } else { "" };
-        let examples = items[..items.len().min(EXAMPLES_MAX)].join(", ");
+        let examples = most_useful(items, EXAMPLES_MAX).join(", ");
         // Alerts match the wording of the messages that are spelled out here.
         let of_nodes = |sentence: fn(&str, &str) -> String| {
             let mut sentences = Vec::new();
@@ -262,6 +279,24 @@ impl Diagnosis {
         };
         format!("{label}: {} ({examples}{more})", counted(items.len(), "partition"))
     }
+}
+
+/// Up to `count` items, in their order. Further partitions of a topic are dropped first, so that one topic cannot hide the others.
+fn most_useful(items: &[String], count: usize) -> Vec<&str> {
+    let mut topics = BTreeSet::new();
+    let is_first: Vec<bool> = items.iter().map(|item| topics.insert(topic_of(item))).collect();
+    let mut spare = count.saturating_sub(topics.len());
+    let kept = items.iter().zip(is_first).filter(|(_, is_first)| {
+        let is_kept = *is_first || spare > 0;
+        spare -= usize::from(is_kept && !*is_first);
+        is_kept
+    });
+    kept.take(count).map(|(item, _)| item.as_str()).collect()
+}
+
+/// The topic in the name of a partition. Any other text is returned as it is.
+fn topic_of(name: &str) -> &str {
+    name.rsplit_once('-').filter(|(_, index)| index.parse::<u32>().is_ok()).map_or(name, |(topic, _)| topic)
 }
 
 #[cfg(test)]

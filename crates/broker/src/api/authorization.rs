@@ -50,7 +50,6 @@ impl RequestContext {
     }
 
     /// For a question whose answer does not change the response. It is not logged.
-    #[cfg(feature = "schema-registry")]
     pub(super) fn has_right(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, Purpose::Report)
     }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::RequestContext;
 use super::forwarding::forward_part;
+use super::internal_topics::is_internal;
 use super::mutation_quota::charge_auto_creation;
 use crate::config::remote_storage::metadata_topic_setting;
 use crate::config::{BrokerConfig, Layers};
@@ -25,6 +26,8 @@ use crate::types::{CollectBTree, ErrorCode, Ms};
 const WAIT: Duration = Duration::from_secs(5);
 /// The last version of CreateTopics that the mutation quota throttles and does not reject.
 const PERMISSIVE_VERSION: i16 = 5;
+/// Stands for the topics of clients in the health trial.
+pub(super) const ANY_TOPIC: &str = "ottla-health-any-topic";
 
 /// Makes those of the topics that are not there, and waits until this broker knows them. Names that cannot be a topic's are
 /// passed over. What fails is logged: the caller finds the topic still missing and says so.
@@ -58,18 +61,20 @@ async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: imp
     match reply {
         Ok(Reply::CreateTopics(outcomes)) => {
             for (name, outcome) in outcomes {
+                match &outcome {
+                    Err(_) if is_internal(&name) => cx.broker.unmade_topics.record_failure(&name),
+                    Err(error) if error.code == ErrorCode::InvalidReplicationFactor => {
+                        cx.broker.unmade_topics.record_failure(ANY_TOPIC)
+                    }
+                    _ => {}
+                }
                 match outcome {
                     Ok(_) => tracing::info!("Auto-created topic {name}"),
                     // Somebody else was faster.
                     Err(error) if error.code == ErrorCode::TopicAlreadyExists => {}
                     // Who needs the topic asks again and again.
                     Err(error) if cx.broker.repeats.is_due(&name) => {
-                        let remedy = match error.code {
-                            ErrorCode::TopicAuthorizationFailed if !is_for_client => {
-                                " Add this node's principal to super.users, or allow it Create on the cluster.".to_owned()
-                            }
-                            code => remedy(&name, code),
-                        };
+                        let remedy = remedy(&name, error.code, is_for_client);
                         tracing::warn!("Failed to auto-create topic {name}: {error}{remedy}");
                     }
                     Err(_said_a_moment_ago) => {}
@@ -140,7 +145,10 @@ async fn forward(cx: &RequestContext, topics: Vec<NewTopic>, wait: Duration) -> 
 
 /// What the log adds to a refusal: the setting to blame where too few brokers are there, which groups and transactions wait for
 /// without a word.
-fn remedy(topic: &str, refusal: ErrorCode) -> String {
+pub(super) fn remedy(topic: &str, refusal: ErrorCode, is_for_client: bool) -> String {
+    if refusal == ErrorCode::TopicAuthorizationFailed && !is_for_client {
+        return " Add this node's principal to super.users, or allow it Create on the cluster.".to_owned();
+    }
     if refusal != ErrorCode::InvalidReplicationFactor {
         return String::new();
     }
@@ -159,7 +167,7 @@ pub fn remote_log_metadata_topic(config: &BrokerConfig, layers: &Layers) -> NewT
 }
 
 /// What a topic is to be that is made on first use. `layers` are what `config` was made of.
-fn new_topic(config: &BrokerConfig, layers: &Layers, name: &str) -> NewTopic {
+pub(super) fn new_topic(config: &BrokerConfig, layers: &Layers, name: &str) -> NewTopic {
     let (partitions, replication_factor, configs) = match name {
         CONSUMER_OFFSETS => (
             config.offsets_topic_num_partitions,

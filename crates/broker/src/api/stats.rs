@@ -133,6 +133,8 @@ pub struct LagTotals {
     pub seconds_max: f64,
     /// When a scrape or the console last read the lag.
     pub read_at: Option<Instant>,
+    /// Names the groups that have no lag series.
+    pub omitted: Option<String>,
 }
 
 /// How much of `queued.max.request.bytes` is in use, and how that slows clients down.

@@ -75,10 +75,10 @@ codes! {
         "Unless they rejoin by themselves, remove them from the voters and add them again.";
     ControllersUnreachable = "CONTROLLERS_UNREACHABLE", Problem, Some("no-active-controller"),
         "Controllers cannot be reached at their known addresses",
-        "Unless another finding names the cause, whether they have stopped or moved is unknown from here. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
+        "They may have stopped or moved. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
     BrokersDown = "BROKERS_DOWN", Problem, None,
         "Brokers are fenced or not registered",
-        "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start those that have stopped. Restart one that runs but was unregistered. If one is gone for good, move its replicas with `ottla cluster drain`.";
+        "If one has exited, its last log line has the cause. Start those that have stopped. Restart one that runs but was unregistered. If one is gone for good, move its replicas with `ottla cluster drain`.";
     LogDirectoryFailed = "LOG_DIRECTORY_FAILED", Problem, Some("disk-failed"),
         "Log directories have failed and are offline",
         "Repair or replace the disks.";
@@ -118,6 +118,12 @@ codes! {
     BrokersUnreachable = "BROKERS_UNREACHABLE", Problem, None,
         "Brokers are registered, but do not respond",
         "Check that they run, that their disks do not hang, and that their addresses are reachable.";
+    CertificateExpired = "CERTIFICATE_EXPIRED", Problem, None,
+        "Listeners use certificates that have expired, so peers reject new connections",
+        "Renew the certificates. If the files are already new, search the node's log for the rejected reload.";
+    TrialFailed = "TRIAL_FAILED", Problem, None,
+        "Requests that clients need fail",
+        "Resolve the error that the evidence names. The broker's log may have more.";
     HangingTransaction = "HANGING_TRANSACTION", Problem, Some("hanging-transaction"),
         "Transactions that no coordinator will end block read_committed consumers",
         "Run `ottla explain partition`, which prints the command that aborts them.";
@@ -132,7 +138,7 @@ codes! {
         "Run `ottla explain partition` for one of them.";
     ControllersLagging = "CONTROLLERS_LAGGING", Problem, Some("README"),
         "Controllers are down, or more than 5 s behind the quorum leader",
-        "Unless another finding names it, the cause is unknown from here: if one has exited, its last log line has it. Start those that have stopped, and check the network of the others.";
+        "If one has exited, its last log line has the cause. Start those that have stopped, and check the network of the others.";
     MirrorFailed = "MIRROR_FAILED", Problem, Some("mirror-failed"),
         "Mirrored topics have failed, and are no longer copied",
         "Run `ottla mirror describe`, and resolve the cause.";
@@ -148,6 +154,15 @@ codes! {
     SchemaRegistryUnavailable = "SCHEMA_REGISTRY_UNAVAILABLE", Problem, Some("schemas-unavailable"),
         "Brokers cannot read _schemas, and serve only the schemas that they already know",
         "Bring the topic or its leader back. Do not register the schemas again.";
+    CertificateExpiring = "CERTIFICATE_EXPIRING", Warning, None,
+        "Certificates in use expire within 14 days",
+        "Renew the certificates. If the files are already new, search the node's log for the rejected reload.";
+    TopicCreationBlocked = "TOPIC_CREATION_BLOCKED", Warning, None,
+        "Topics that are created on first use cannot be created, but no client has needed them recently",
+        "Resolve the error before a client needs them.";
+    LagSeriesOmitted = "LAG_SERIES_OMITTED", Warning, None,
+        "Groups have no lag metrics, so no lag alert can fire for them",
+        "Delete abandoned groups, or raise metrics.consumer.lag.max.series.";
     SchemasTopicMisconfigured = "SCHEMAS_TOPIC_MISCONFIGURED", Warning, Some("schemas-unavailable"),
         "The topic _schemas has settings that can lose schemas",
         "Correct the topic.";
@@ -175,6 +190,9 @@ codes! {
     LimitedEvidence = "LIMITED_EVIDENCE", Warning, None,
         "The state of some brokers' disks, logs and transactions is unknown",
         "Check the logs of these brokers.";
+    TrialSkipped = "TRIAL_SKIPPED", Warning, None,
+        "Some requests that clients need could not be tried",
+        "Grant the permissions that the evidence names, or run `ottla cluster health` with a client's address and settings.";
     StrayLogs = "STRAY_LOGS", Info, Some("restore-stray-log"),
         "Log directories hold stray logs, which no partition uses",
         "Delete them unless their records are needed.";

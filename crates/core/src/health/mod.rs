@@ -3,6 +3,7 @@
 mod codes;
 pub mod exits;
 mod report;
+pub mod trial;
 
 pub use self::codes::{Code, Severity};
 pub use self::exits::{ExitNotice, ExitNotices};

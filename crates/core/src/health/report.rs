@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Code;
+use super::trial::{BrokerFailure, TrialPlan};
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::schema::{NODE_REPORT_TAG, REMOTE_STORAGE_PROBLEM_TAG, UNREADABLE_PARTITIONS_TAG};
 use crate::telemetry::text::shortened;
@@ -28,6 +29,13 @@ pub enum ReportQuery {
     Transactions(BTreeSet<ProducerId>),
     /// The node probes the controllers, and returns the causes as conditions.
     Quorum(QuorumProblem),
+    TrialPlan,
+    /// The broker asks its share coordinator, which serves only nodes.
+    ShareCoordinator,
+    /// The broker validates the topics that it would create on first use.
+    TopicCreation,
+    /// The broker's last warnings and errors about this topic. Without one, its last errors.
+    LogLines(Option<String>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,6 +56,9 @@ pub struct NodeReport {
     pub searched: Vec<PartitionIndex>,
     /// Each producer with each partition of its current transaction.
     pub transactions: Vec<(ProducerId, String)>,
+    pub plan: Option<TrialPlan>,
+    pub failures: Vec<BrokerFailure>,
+    pub log_lines: Vec<String>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

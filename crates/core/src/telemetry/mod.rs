@@ -8,6 +8,7 @@ pub mod log_level;
 mod log_limiter;
 mod meter;
 pub mod rate_limit;
+pub mod recent_lines;
 mod repeats;
 pub mod text;
 

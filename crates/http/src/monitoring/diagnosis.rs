@@ -16,7 +16,6 @@ use crate::admin::health::{
 use crate::api::Broker;
 use crate::api::cluster::{controller_report, node_report};
 use crate::config::endpoint::SecurityProtocol;
-use crate::security::NodeSecurity;
 use crate::types::{NodeId, Offset};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,17 +46,21 @@ impl Monitor {
         {
             return Arc::clone(diagnosis);
         }
-        let diagnosis = Arc::new(Box::pin(diagnose(broker, &self.security)).await);
+        let mut diagnosis = Box::pin(diagnose(broker, self)).await;
+        if let Some(trial) = self.trial.get() {
+            Box::pin(trial.run(&mut diagnosis)).await;
+        }
+        let diagnosis = Arc::new(diagnosis);
         *last = Some((Instant::now(), Arc::clone(&diagnosis)));
         diagnosis
     }
 }
 
-async fn diagnose(broker: &Broker, security: &NodeSecurity) -> Diagnosis {
+async fn diagnose(broker: &Broker, monitor: &Monitor) -> Diagnosis {
     let (me, image) = (broker.config.node_id, broker.image());
-    let mut checks = vec![check_broker(broker, security, me)];
+    let mut checks = vec![check_broker(broker, monitor, me)];
     for other in image.brokers().unfenced().filter(|it| it.id != me) {
-        checks.push(check_broker(broker, security, other.id));
+        checks.push(check_broker(broker, monitor, other.id));
     }
     let metadata = timeout(CHECK_TIMEOUT, node_report::metadata_problems(broker));
     let ((controller, causes), metadata, mut brokers) =
@@ -82,9 +85,9 @@ async fn check_quorum(broker: &Broker) -> (ControllerState, Conditions) {
     (state, controller_report::check(broker, &problem).await)
 }
 
-async fn check_broker(broker: &Broker, security: &NodeSecurity, id: NodeId) -> (NodeId, BrokerEvidence) {
+async fn check_broker(broker: &Broker, monitor: &Monitor, id: NodeId) -> (NodeId, BrokerEvidence) {
     if id == broker.config.node_id {
-        return (id, Ok(node_report::conditions(broker, security).await));
+        return (id, Ok(node_report::conditions(broker, &monitor.security, &monitor.requests).await));
     }
     if !broker.config.is_broker && !is_plaintext(broker, id) {
         let why = "this node is only a controller, and has no credentials for it";

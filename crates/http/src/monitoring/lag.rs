@@ -3,6 +3,7 @@
 //! Each round reads the committed offsets and then asks the partition leaders for their high watermarks. A partition whose leader does not
 //! respond keeps its last known high watermark, so a lag alert does not clear because a broker is down.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +13,20 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::Broker;
-use crate::api::data::ask_leader_for_lag;
+use crate::api::data::{LeaderOffsets, ask_leader_for_lag};
 use crate::api::stats::RequestStats;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::summary::{GroupSummary, summarize};
 use crate::metadata::{MetadataImage, Topic};
 use crate::schema::messages::describe_lag::{DescribeLagRequest, LagQuery};
-use crate::types::{Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
+use crate::telemetry::text::{counted, shortened};
+use crate::types::{CollectBTree, Ms, NodeId, Offset, PartitionIndex, TopicId, TopicName};
 
 /// Timestamps are read from the disk, so they are only looked up this long after a scrape or the console has read the lag.
 const SCRAPED_LATELY: Duration = Duration::from_secs(600);
+/// The most groups without series that the log and the health check name.
+const NAMED_GROUPS_MAX: usize = 5;
+const NAME_BYTES_MAX: usize = 200;
 
 /// The groups of this broker after the last round.
 #[derive(Default)]
@@ -30,6 +35,8 @@ pub(super) struct GroupsReport {
     pub(super) counts: BTreeMap<(&'static str, &'static str), usize>,
     pub(super) groups: Vec<GroupLag>,
     pub(super) omitted_offsets: usize,
+    /// The groups without series and their numbers of members, the most active first.
+    omitted_groups: Vec<(GroupId, usize)>,
 }
 
 pub(super) struct GroupLag {
@@ -49,12 +56,36 @@ pub(super) struct PartitionLag {
 /// What a leader has reported about a partition.
 #[derive(Default)]
 struct Known {
+    log_start: Offset,
     high_watermark: Option<Offset>,
     /// The timestamp of the first record at or after each committed offset. `None` if there is no such record.
     timestamps: BTreeMap<Offset, Option<Ms>>,
 }
 
 type PartitionKey = (TopicId, PartitionIndex);
+
+/// For each group, the sum of its offsets, and the last round in which it had members or that sum changed.
+#[derive(Default)]
+struct Activity {
+    round: u64,
+    groups: BTreeMap<GroupId, (Offset, u64)>,
+}
+
+impl Activity {
+    /// Puts groups with members first, then the others by their last activity: the lag of a group that has just crashed matters most.
+    fn rank(&mut self, summaries: &mut [GroupSummary]) {
+        self.round += 1;
+        let observe = |it: &GroupSummary| {
+            let offsets = it.offsets.iter().flat_map(|(_, offsets)| offsets);
+            let sum = offsets.fold(0, |sum: Offset, (_, offset)| sum.wrapping_add(*offset));
+            let (last_sum, active_in) = self.groups.get(&it.group.id).copied().unwrap_or((sum, 0));
+            let is_active = it.members > 0 || sum != last_sum;
+            (it.group.id.clone(), (sum, if is_active { self.round } else { active_in }))
+        };
+        self.groups = summaries.iter().map(observe).collect_btree();
+        summaries.sort_by_cached_key(|it| (it.members == 0, Reverse(self.groups[&it.group.id].1)));
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Lag {
@@ -69,17 +100,29 @@ impl Lag {
 
     pub(super) async fn run(&self, broker: &Broker, stats: &RequestStats) {
         let number = |key| broker.layers.load().number(key).unsigned_abs();
-        let mut known = BTreeMap::new();
+        let (mut known, mut activity) = (BTreeMap::new(), Activity::default());
         loop {
             tokio::time::sleep(Duration::from_millis(number("metrics.consumer.lag.interval.ms"))).await;
             let (image, mut report) = (broker.image(), GroupsReport::default());
             let mut capacity =
                 usize::try_from(number("metrics.consumer.lag.max.series")).unwrap_or(usize::MAX);
+            let mut summaries = Vec::new();
             for partition in broker.groups.partitions() {
                 // A shard that is loading, or has moved away, has no series here.
-                for summary in broker.groups.inspect(partition, summarize).await.unwrap_or_default() {
-                    report.add(&image, summary, &mut capacity);
-                }
+                summaries.extend(broker.groups.inspect(partition, summarize).await.unwrap_or_default());
+            }
+            activity.rank(&mut summaries);
+            // A limit of 0 turns the series off.
+            let is_enabled = capacity > 0;
+            summaries.into_iter().for_each(|summary| report.add(&image, summary, &mut capacity));
+            let omitted = report.describe_omitted().filter(|_| is_enabled);
+            let previous = std::mem::replace(&mut stats.lag.lock().omitted, omitted.clone());
+            if let Some(groups) = omitted.filter(|it| previous.as_ref() != Some(it))
+                && broker.repeats.is_due("omitted lag series")
+            {
+                tracing::warn!(
+                    "No lag metrics for {groups}. Delete abandoned groups, or raise metrics.consumer.lag.max.series"
+                );
             }
             let wants_timestamps = stats.lag.lock().read_at.is_some_and(|at| at.elapsed() < SCRAPED_LATELY);
             known =
@@ -102,6 +145,7 @@ impl GroupsReport {
             capacity.checked_sub(1 + existing().map(|(topic, _)| topic.partitions.len()).sum::<usize>())
         else {
             self.omitted_offsets += existing().map(|(_, offsets)| offsets.len()).sum::<usize>();
+            self.omitted_groups.push((summary.group.id.clone(), summary.members));
             return;
         };
         *capacity = left;
@@ -121,6 +165,17 @@ impl GroupsReport {
         self.groups.push(GroupLag { id: summary.group.id, members: summary.members, topics });
     }
 
+    fn describe_omitted(&self) -> Option<String> {
+        let groups = &self.omitted_groups;
+        let names: Vec<_> =
+            groups.iter().take(NAMED_GROUPS_MAX).map(|(id, _)| shortened(id, NAME_BYTES_MAX)).collect();
+        let more = if groups.len() > names.len() { ", ..." } else { "" };
+        let live = groups.iter().filter(|(_, members)| *members > 0).count();
+        (!groups.is_empty()).then(|| {
+            format!("{}, {live} with members ({}{more})", counted(groups.len(), "group"), names.join(", "))
+        })
+    }
+
     fn publish_totals(&self, stats: &RequestStats) {
         let lags = self.groups.iter().flat_map(|group| &group.topics).flat_map(|(_, partitions)| partitions);
         let records =
@@ -138,7 +193,8 @@ impl GroupsReport {
                     lag.records = Some(-1);
                     continue;
                 };
-                lag.records = known.high_watermark.map(|end| (end - lag.committed).max(0));
+                lag.records =
+                    known.high_watermark.map(|end| LeaderOffsets::lag(known.log_start, end, lag.committed));
                 let age = |first: &Option<Ms>| {
                     first.map_or(0, |first| now.saturating_sub(first).max(0)) as f64 / 1e3
                 };
@@ -205,7 +261,11 @@ async fn refresh(
             request.partitions.iter().zip(results).filter(|(_, result)| result.high_watermark >= 0)
         {
             let entry = known.entry((TopicId(query.topic_id), query.partition)).or_default();
-            entry.high_watermark = Some(result.high_watermark);
+            if result.log_start > entry.log_start {
+                // The first unconsumed record of these offsets may have been deleted.
+                entry.timestamps.retain(|offset, _| *offset >= result.log_start);
+            }
+            (entry.log_start, entry.high_watermark) = (result.log_start, Some(result.high_watermark));
             let timestamps =
                 result.timestamps.into_iter().map(|timestamp| Some(timestamp).filter(|it| *it >= 0));
             entry.timestamps.extend(query.offsets.iter().copied().zip(timestamps));

@@ -13,6 +13,7 @@ mod in_sync;
 mod lag;
 mod snapshot;
 mod transactions;
+mod trial;
 mod window;
 
 use std::sync::{Arc, OnceLock};
@@ -29,7 +30,7 @@ use self::window::Window;
 use crate::api::Broker;
 use crate::api::cluster::node_report;
 use crate::api::stats::{RequestMemoryUsage, RequestStats};
-use crate::env::Env;
+use crate::env::{Env, Net};
 use crate::security::NodeSecurity;
 
 /// Kafka's broker states, with the numbers of its `BrokerState` metric.
@@ -49,6 +50,7 @@ pub struct Monitor {
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
+    trial: OnceLock<trial::NodeTrial>,
     request_memory: OnceLock<Box<dyn Fn() -> RequestMemoryUsage + Send + Sync>>,
     diagnosis: diagnosis::LastDiagnosis,
     disks: Disks,
@@ -67,6 +69,7 @@ impl Monitor {
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
+            trial: OnceLock::new(),
             request_memory: OnceLock::new(),
             diagnosis: diagnosis::LastDiagnosis::default(),
             disks: Disks::default(),
@@ -78,8 +81,9 @@ impl Monitor {
         })
     }
 
-    /// Starts the background measurements of `broker`.
-    pub fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>) {
+    /// Starts the background measurements of `broker`. `to_brokers` has the TLS and SASL settings of the inter-broker listener.
+    pub fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>, to_brokers: &Arc<dyn Net>) {
+        self.trial.get_or_init(|| trial::NodeTrial::new(env, broker, to_brokers));
         let broker = self.broker.get_or_init(|| Arc::clone(broker));
         self.disks.start(env, broker);
         if broker.config.is_broker {

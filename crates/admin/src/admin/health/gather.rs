@@ -45,6 +45,7 @@ pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
     if let Some(problem) = problem {
         Box::pin(probe_controllers(client, problem, &mut diagnosis)).await;
     }
+    Box::pin(super::trial(client, &mut diagnosis)).await;
     describe_rejections(client, &mut diagnosis).await;
     Ok(diagnosis)
 }
@@ -93,7 +94,7 @@ pub async fn controller_state(client: &AdminClient) -> ControllerState {
     }
 }
 
-async fn query(
+pub(super) async fn query(
     client: &AdminClient,
     target: Target,
     query: &ReportQuery,

@@ -16,6 +16,7 @@ mod describe_quorum;
 mod envelope;
 mod fetch_snapshot;
 mod hanging_transactions;
+mod health_trial;
 pub mod node_report;
 mod raft;
 mod raft_voters;

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 
-use super::{controller_report, hanging_transactions};
+use super::{controller_report, hanging_transactions, health_trial};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::operations::describe_mirrors::hide_denied_names;
+use crate::api::stats::RequestStats;
 use crate::api::{Broker, RequestContext};
 use crate::config::Layers;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::schema::mirror::BrokerMirrorReport;
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
-use crate::types::CollectBTree;
+use crate::types::{CollectBTree, Ms};
 
 pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeReport {
     let broker = &*cx.broker;
@@ -30,8 +31,13 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         ReportQuery::Metadata => report.metadata = metadata_problems(broker).await,
         ReportQuery::Conditions => {
             let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
-            report.conditions = conditions_for(broker, cx.security(), user).await
+            let stats = cx.connection.stats.as_ref().map(|it| &*it.node);
+            report.conditions = conditions_for(broker, cx.security(), stats, user).await
         }
+        ReportQuery::TrialPlan => report.plan = Some(health_trial::plan(cx)),
+        ReportQuery::ShareCoordinator => report.failures = health_trial::ask_share_coordinator(broker).await,
+        ReportQuery::TopicCreation => report.failures = health_trial::validate_creation(broker).await,
+        ReportQuery::LogLines(topic) => report.log_lines = health_trial::log_lines(broker, topic.as_deref()),
         ReportQuery::Transactions(producers) => {
             report = hanging_transactions::search(broker, &producers).await
         }
@@ -47,14 +53,15 @@ pub fn has_controller(broker: &Broker) -> bool {
 }
 
 /// Takes at most 4 s.
-pub async fn conditions(broker: &Broker, security: &NodeSecurity) -> Conditions {
-    conditions_for(broker, security, None).await
+pub async fn conditions(broker: &Broker, security: &NodeSecurity, stats: &RequestStats) -> Conditions {
+    conditions_for(broker, security, Some(stats), None).await
 }
 
 /// With a `user`, the problems of mirrors name no group that the user may not describe.
 async fn conditions_for(
     broker: &Broker,
     security: &NodeSecurity,
+    stats: Option<&RequestStats>,
     user: Option<&RequestContext>,
 ) -> Conditions {
     let ((mut conditions, mut idle), mirrors) =
@@ -80,6 +87,10 @@ async fn conditions_for(
     // The coordinators of a copy's transactions are in the source cluster.
     idle.retain(|it| it.partition.mirrored().is_none());
     hanging_transactions::check(broker, idle, &mut conditions).await;
+    if let Some(groups) = stats.and_then(|it| it.lag.lock().omitted.clone()) {
+        conditions.add(Code::LagSeriesOmitted, &groups);
+    }
+    add_certificates(&mut conditions, security, broker.clock.now());
     // The clients and resources need further permissions, which ListRejections checks.
     let reasons: BTreeSet<String> = security
         .rejections
@@ -92,6 +103,17 @@ async fn conditions_for(
         conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
     }
     conditions
+}
+
+fn add_certificates(conditions: &mut Conditions, security: &NodeSecurity, now: Ms) {
+    for (name, listener) in &security.listeners {
+        for it in listener.tls.iter().flat_map(|tls| tls.expiring_certificates(now / 1000)) {
+            let code =
+                if it.breaks_handshakes { Code::CertificateExpired } else { Code::CertificateExpiring };
+            let verb = if it.has_expired { "expired" } else { "expires" };
+            conditions.add(code, &format!("{} of listener {name} {verb} on {}", it.subject, it.date));
+        }
+    }
 }
 
 /// Returns `None` if a disk hangs.

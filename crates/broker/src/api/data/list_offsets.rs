@@ -59,8 +59,10 @@ impl Api for ListOffsets {
             if claimed == OffsetAsker::Follower && !is_node { OffsetAsker::Consumer } else { claimed };
         let deadline = remote_deadline(cx, request.timeout_ms);
         let client = client_hash(&cx.client_id, &format!("/{}", cx.connection.peer.ip()));
+        // The health trial consumes nothing, and its lookups would evict those of consumers.
+        let is_consumer = !is_node && *cx.client_id != *crate::admin::health::CLIENT_ID;
         let record = move |partition: &Partition, found: &Option<OffsetAt>| {
-            if let Some(at) = found.filter(|at| at.offset >= 0 && !is_node) {
+            if let Some(at) = found.filter(|at| at.offset >= 0 && is_consumer) {
                 partition.record_offset_lookup(client, at.offset);
             }
         };

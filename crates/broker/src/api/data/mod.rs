@@ -23,7 +23,7 @@ mod replica_synced;
 pub(super) use access::RejectedTopics;
 pub use delete_records::DeleteRecords;
 pub(crate) use describe_lag::DescribeLag;
-pub use describe_lag::ask_leader_for_lag;
+pub use describe_lag::{LeaderOffsets, ask_leader_for_lag};
 pub use describe_producers::DescribeProducers;
 pub use fetch::Fetch;
 pub use list_offsets::ListOffsets;

@@ -11,9 +11,25 @@ use crate::coordinator::group::state::GroupId;
 
 /// Groups whose topics somebody has made now, or could not be made a moment ago: until when that holds, and why not.
 #[derive(Default)]
-pub struct UnmadeTopics(Mutex<BTreeMap<GroupId, (Instant, String)>>);
+pub struct UnmadeTopics(
+    Mutex<BTreeMap<GroupId, (Instant, String)>>,
+    /// When a client last needed each internal topic, or any topic of its own, that could not be auto-created.
+    Mutex<BTreeMap<String, Instant>>,
+);
+
+/// How long a failed auto-creation shows that clients need the topic.
+const FAILURE_RETENTION: Duration = Duration::from_secs(600);
 
 impl UnmadeTopics {
+    /// `topic` must be one of a fixed set of names, because entries are never removed.
+    pub(in crate::api) fn record_failure(&self, topic: &str) {
+        self.1.lock().insert(topic.to_owned(), Instant::now());
+    }
+
+    pub(in crate::api) fn has_failed_recently(&self, topic: &str) -> bool {
+        self.1.lock().get(topic).is_some_and(|at| at.elapsed() < FAILURE_RETENTION)
+    }
+
     /// `None` if whoever asks is to have the group's topics made and then call [`UnmadeTopics::tried`], within `patience`. Else why they are
     /// missing, which is empty while somebody is at it.
     pub(super) fn try_now(&self, group: &GroupId, patience: Duration) -> Option<String> {

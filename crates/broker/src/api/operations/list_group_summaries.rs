@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use crate::api::data::ask_leader_for_lag;
+use crate::api::data::{LeaderOffsets, ask_leader_for_lag};
 use crate::api::{Api, Broker, On, RequestContext};
 use crate::coordinator::group::summary::{GroupOverview, overview};
 use crate::metadata::MetadataImage;
@@ -148,6 +148,7 @@ impl<'a> Filter<'a> {
 
 /// What a leader has reported about a partition.
 struct PartitionEnd {
+    log_start: Offset,
     high_watermark: Offset,
     /// The timestamp of the first record at or after each committed offset, or -1 if there is none.
     timestamps: BTreeMap<Offset, Ms>,
@@ -176,12 +177,18 @@ async fn measure_lag(broker: &Broker, rows: &mut [Row], with_time: bool) {
             request.partitions.into_iter().zip(results).filter(|(_, it)| it.high_watermark >= 0)
         {
             let timestamps = query.offsets.into_iter().zip(result.timestamps).collect_btree();
-            let end = PartitionEnd { high_watermark: result.high_watermark, timestamps };
+            let end = PartitionEnd {
+                log_start: result.log_start,
+                high_watermark: result.high_watermark,
+                timestamps,
+            };
             ends.insert((TopicId(query.topic_id), query.partition), end);
         }
     }
     let now = broker.clock.now();
-    let records = |it: &Committed| Some((ends.get(&it.partition)?.high_watermark - it.offset).max(0));
+    let records = |it: &Committed| {
+        ends.get(&it.partition).map(|end| LeaderOffsets::lag(end.log_start, end.high_watermark, it.offset))
+    };
     let age = |it: &Committed| match records(it)? {
         0 => Some(0),
         _ => {

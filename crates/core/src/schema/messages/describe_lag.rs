@@ -11,6 +11,7 @@ message! {
 
 structure! {
     /// A part of [`DescribeLagRequest`]. The leader looks up the timestamp of the first record at or after each of `offsets`.
+    /// The bitwise complement of a partition index asks for its log start offset in place of the high watermark.
     LagQuery {
         topic_id: Uuid, [0+];
         partition: i32, [0+];

@@ -42,7 +42,7 @@ pub(super) struct Configs {
     pub(super) keystore_key: &'static str,
     pub(super) warnings: Vec<String>,
     pub(super) settings: Settings,
-    trust: Arc<Trust>,
+    pub(super) trust: Arc<Trust>,
     time: Arc<CertificateClock>,
     keystore_fingerprint: Option<[u8; 32]>,
     truststore_fingerprint: Option<[u8; 32]>,

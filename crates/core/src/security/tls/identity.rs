@@ -40,6 +40,11 @@ impl Identities {
         self.0.is_empty()
     }
 
+    /// The certificates of each entry, with the leaf first.
+    pub(super) fn chains(&self) -> Vec<Vec<&[u8]>> {
+        self.0.iter().map(|identity| identity.key.cert.iter().map(|der| &der[..]).collect()).collect()
+    }
+
     /// The earliest expiry of each subject in the certificate chains.
     pub(super) fn expiries(&self) -> std::collections::BTreeMap<String, i64> {
         let certificates = self

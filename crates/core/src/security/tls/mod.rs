@@ -8,6 +8,7 @@ mod certificate;
 mod client_certificate;
 mod configs;
 mod distinguished_name;
+mod expiry;
 mod failure;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -31,6 +32,7 @@ use tokio::sync::Semaphore;
 
 pub use self::client_certificate::ClientCertificate;
 use self::configs::{Configs, Inputs};
+pub use self::expiry::ExpiringCertificate;
 pub use self::failure::explain;
 pub use self::source::stores_as_pem;
 pub(crate) use self::store::decode_private_key;
@@ -106,6 +108,12 @@ impl TlsContext {
     /// When the certificates in use expire, by subject, as Unix times in seconds.
     pub fn certificate_expiries(&self) -> std::collections::BTreeMap<String, i64> {
         self.configs.load().identities.expiries()
+    }
+
+    /// The certificates in use that expire within 14 days of `now`, a Unix time in seconds.
+    pub fn expiring_certificates(&self, now: i64) -> Vec<ExpiringCertificate> {
+        let configs = self.configs.load();
+        expiry::expiring(&configs.identities.chains(), &configs.trust.certificates(), now)
     }
 
     /// Checks a dynamic change to `config`, and changes nothing. Blocks.

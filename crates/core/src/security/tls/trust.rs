@@ -37,6 +37,10 @@ impl Trust {
         Ok(Trust { certificates, subjects: bounded(subjects) })
     }
 
+    pub(super) fn certificates(&self) -> Vec<&[u8]> {
+        self.certificates.iter().map(|(_, der)| &der[..]).collect()
+    }
+
     /// Checks a peer's chain, and that it is valid for `host` if there is one.
     pub(super) fn verify(
         &self,
