@@ -8,6 +8,7 @@ mod api_versions;
 mod assign_replicas_to_dirs;
 mod broker_heartbeat;
 mod broker_registration;
+mod client_defaults;
 mod controller_registration;
 pub mod controller_report;
 mod describe_cluster;

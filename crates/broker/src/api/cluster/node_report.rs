@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 
-use super::{controller_report, hanging_transactions, health_trial};
+use super::{client_defaults, controller_report, hanging_transactions, health_trial};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::stats::RequestStats;
@@ -99,6 +99,7 @@ async fn conditions_for(
         .filter(|it| !it.is_report_only())
         .map(|it| it.reason)
         .collect_btree();
+    client_defaults::check(&broker.config, &reasons, &mut conditions);
     if !reasons.is_empty() {
         conditions.add(Code::RequestsRejected, &Vec::from_iter(reasons).join(", "));
     }
