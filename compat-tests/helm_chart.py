@@ -38,6 +38,7 @@ SECURED: Json = {
     "extraVolumeMounts": [{"name": "remote", "mountPath": "/remote"}],
     "networkPolicy": {"enabled": True, "clients": [{"podSelector": {}}]},
     "apply": {"secretName": "users", "prune": True, "resources": {
+        "scope": {"topics": ["orders"], "users": ["alice"]},
         "topics": [{"name": "orders", "partitions": 3, "config": {"remote.storage.enable": True, "retention.ms": 604800000}}],
         "users": [{"name": "alice", "passwordEnv": "ALICE_PASSWORD"}],
         "acls": [{"principal": "User:alice", "topic": "orders", "operations": ["Read", "Write"]}],
@@ -82,9 +83,18 @@ def network(image: Image, directory: Path) -> Iterator[Network]:
     created.close()
 
 
-def render(offline: ControlPlane, values: Json, namespace: str = "one", status: int = 0) -> str:
+def render(offline: ControlPlane, values: Json | str, namespace: str = "one", status: int = 0) -> str:
     assert offline.helm("template", "kafka", "--namespace", namespace, values=values).wait(60) == status, offline.log(HELM)
     return offline.log(HELM)
+
+
+def objects_of(text: str) -> dict[tuple[str, str], Json]:
+    return {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(text) if it}
+
+
+def tls_secret(authority: CertificateAuthority, name: str, hosts: str) -> dict[str, str]:
+    key, certificate = re.split("(?=-----BEGIN CERTIFICATE)", authority.issue(f"{name}.pem", name, hosts).read_text())
+    return {"tls.key": key.strip(), "tls.crt": certificate, "ca.crt": authority.certificate.read_text()}
 
 
 def start_client(release: Release, name: str, script: str) -> Pod:
@@ -135,7 +145,7 @@ def test_rendering_depends_only_on_the_values_and_the_names(offline: ControlPlan
     assert text == render(offline, values)
     assert "log.retention.ms=604800000\n" in text and r"=RULE:^CN=(\\w+)$/$1/,\nDEFAULT" in text
     assert len(set(re.findall("CLUSTER_ID.*", text + render(offline, values, "two")))) == 2
-    objects = {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(text) if it}
+    objects = objects_of(text)
     monitor, service = objects["ServiceMonitor", "kafka"], objects["Service", "kafka-headless"]
     assert monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
     assert (monitor["metadata"]["labels"]["release"], monitor["spec"]["endpoints"][0]["scheme"]) == ("prometheus", "https")
@@ -178,7 +188,14 @@ def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -
     ({"brokers": {"replica": 4}}, "'replica' not allowed"),
     ({"brokers": {"replicas": 2}}, "less than replicationFactor (3)"),
     ({"controllers": {"replicas": 5}}, "less than controllers.replicas (5)"),
-    ({"brokers": {"resources": {"limits": {"cpu": 1}}}}, "Remove brokers.resources.limits.cpu"),
+    ({"commonLabels": {"app.kubernetes.io/component": "kafka"}}, "Remove app.kubernetes.io/component"),
+    ({"serviceAccount": {"create": False, "annotations": {"role": "a"}}}, "no effect on an existing account"),
+    ({"external": {"enabled": True, "addresses": ["a.test", "b.test"]}}, "each of the 3 brokers"),
+    ({"external": {"enabled": True, "type": "ClusterIP", "addresses": ["a.test", "b.test", "a.test:9095"]}}, "the same address"),
+    ({"external": {"enabled": True, "addresses": ["a.test", "b.test", "c.test:65536"]}}, "above 65535"),
+    ({"external": {"enabled": True, "tls": {"clientCaSecretName": "ca"}}}, "needs TLS"),
+    ({"tls": {"clientAuth": "required"}}, "needs TLS"),
+    ({"tls": {"secretName": "tls", "superUsers": ["CN=kafka"]}}, "the nodes must log in"),
     ({"external": {"enabled": True, "type": "LoadBalancer", "host": "kafka.test"}}, "the same address"),
     ({"config": {"advertised.listeners": "CLIENT://kafka:9092"}}, "Remove advertised.listeners"),
     ({"tieredStorage": {"region": "north"}}, "Set tieredStorage.url"),
@@ -188,6 +205,79 @@ def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -
 ])
 def test_unsafe_values_are_rejected(offline: ControlPlane, values: Json, message: str) -> None:
     assert message in render(offline, values, status=1)
+
+
+@pytest.mark.parametrize(("place", "text"), [
+    *(("apply: {resources: {topics: [{name: %s}]}}", text) for text in ("0123", "2024.10", "no", "1e3", "0x1F", "1_000")),
+    ("apply: {resources: {scope: {topics: [%s]}}}", "0123"),
+    ("apply: {resources: {scope: {exclude: {topics: %s}}}}", "2024.10"),
+    ("apply: {resources: {users: [{name: %s, passwordEnv: PASSWORD}]}}", "007"),
+    ("apply: {resources: {acls: [{principal: 'User:a', group: %s, operations: [Read]}]}}", "on"),
+    ("apply: {resources: {quotas: [{clientId: %s, config: {producer_byte_rate: 1}}]}}", "1.10"),
+    ("apply: {resources: {topics: [{name: a, config: {max.compaction.lag.ms: %s}}]}}", "9223372036854775807"),
+    ("config: {log.flush.interval.messages: %s}", "9223372036854775807"),
+    ("config: {log.retention.bytes: %s}", "9007199254740993"),
+    ("config: {sasl.oauthbearer.expected.audience: %s}", "0123"),
+    ("commonLabels: {release: %s}", "2024.10"),
+])
+def test_a_value_that_yaml_would_change_is_rejected_unless_it_is_quoted(offline: ControlPlane, place: str, text: str) -> None:
+    assert re.search("want .*string|Quote the value", render(offline, place % text, status=1))
+    assert re.search(f'"{text}"|={text}\n', render(offline, place % f'"{text}"'))
+
+
+def test_values_that_yaml_keeps_need_no_quotes(offline: ControlPlane) -> None:
+    settings = re.findall(r"^\| `([\w.]+)` \| (boolean|short|int|long|double) ", (places.PACKAGE / "docs/reference/configuration.md").read_text(), re.M)
+    assert len(settings) > 200
+    render(offline, {"config": {key: True if kind == "boolean" else 1 for key, kind in settings if key not in ("node.id", "broker.id")}})
+    text = render(offline, "config: {log.retention.bytes: 9007199254740991}\napply: {resources: {topics: [{name: 2024-01-31, partitions: 3}]}}")
+    assert "log.retention.bytes=9007199254740991\n" in text and '"name": "2024-01-31"' in text
+    assert offline.helm("template", "kafka", "--set", r"config.log\.retention\.bytes=9223372036854775807", values={}).wait(60) == 0
+    assert "log.retention.bytes=9223372036854775807\n" in offline.log(HELM)
+
+
+@pytest.mark.parametrize(("version", "seconds"), [("1.27.0", 30), ("1.33.4", 5), ("1.35.0", 0)])
+def test_the_pause_of_a_rollout_does_not_depend_on_the_statefulset_controller(offline: ControlPlane, version: str, seconds: int) -> None:
+    values = {"controllers": {"dedicated": True}, "rollout": {"minReadySeconds": seconds}}
+    assert offline.helm("template", "kafka", "--kube-version", version, values=values).wait(60) == 0
+    for name in ("kafka-broker", "kafka-controller"):
+        probe = objects_of(offline.log(HELM))["StatefulSet", name]["spec"]["template"]["spec"]["containers"][0]["readinessProbe"]
+        assert seconds <= (probe["successThreshold"] - 1) * probe["periodSeconds"] < seconds + probe["periodSeconds"]
+
+
+def test_the_values_of_a_platform_team_reach_their_objects_and_change_no_immutable_field(api: ControlPlane) -> None:
+    spread = {"maxSkew": 2, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "ScheduleAnyway"}
+    values = {
+        "commonLabels": {"team": "data"},
+        "serviceAccount": {"create": False, "name": "existing"},
+        "service": {"annotations": {"a": "client"}, "headlessAnnotations": {"a": "headless"}},
+        "brokers": {"resources": {"limits": {"cpu": 2}}, "topologySpreadConstraints": [spread]},
+        "jobs": {"resources": {"limits": {"cpu": 2}}},
+        "racks": {"enabled": True},
+        "external": {"enabled": True, "firstNodePort": 31000, "addresses": ["a.test", "b.test:443", "[::1]"], "annotations": {"dns": "{host}"},
+                     "bootstrap": {"enabled": True, "annotations": {"dns": "all.test"}}},
+    }
+    objects = objects_of(render(api, values))
+    assert all(it["metadata"]["labels"]["team"] == "data" and kind != "ServiceAccount" for (kind, _), it in objects.items())
+    for pod in (it["spec"]["template"] for (kind, _), it in objects.items() if kind in ("Job", "StatefulSet")):
+        assert (pod["metadata"]["labels"]["team"], pod["spec"]["serviceAccountName"]) == ("data", "existing")
+        assert pod["spec"]["containers"][0]["resources"]["limits"] == {"cpu": 2}
+    assert {name: it["metadata"]["annotations"] for (kind, name), it in objects.items() if kind == "Service"} == {
+        "kafka": {"a": "client"}, "kafka-headless": {"a": "headless"}, "kafka-external-bootstrap": {"dns": "all.test"},
+        "kafka-external-0": {"dns": "a.test"}, "kafka-external-1": {"dns": "b.test"}, "kafka-external-2": {"dns": "::1"}}
+    bootstrap, brokers = objects["Service", "kafka-external-bootstrap"]["spec"], objects["StatefulSet", "kafka-broker"]["spec"]
+    assert (bootstrap["selector"], bootstrap["ports"][0]["nodePort"]) == (brokers["selector"]["matchLabels"], 30999)
+    own, racks = brokers["template"]["spec"]["topologySpreadConstraints"]
+    assert (own, racks["topologyKey"]) == (spread | {"labelSelector": brokers["selector"]}, "topology.kubernetes.io/zone")
+    assert {"name": "EXTERNAL_ADDRESSES", "value": "a.test:31000 b.test:443 [::1]:31002"} in brokers["template"]["spec"]["containers"][0]["env"]
+
+    renamed = objects_of(render(api, {"nameOverride": "events", "serviceAccount": {"name": "own"}}))
+    assert renamed["StatefulSet", "kafka-events-broker"]["spec"]["selector"]["matchLabels"]["app.kubernetes.io/name"] == "events"
+    assert ("ServiceAccount", "own") in renamed
+
+    options = ("kafka", "--namespace", "platform", "--no-hooks")
+    assert api.helm("install", *options, "--create-namespace", values={}).wait(120) == 0, api.log(HELM)
+    assert api.helm("upgrade", *options, values=values).wait(120) == 0, api.log(HELM)
+    assert api.helm("upgrade", *options, values={"nameOverride": "kafka"}).wait(120) == 1 and "fixed at installation" in api.log(HELM)
 
 
 @pytest.mark.parametrize(("consent", "args"), [({}, None), ({"allowDataLoss": True}, ["--yes"]), ({"prune": True}, ["--prune", "--yes"])])
@@ -287,9 +377,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     release, authority = Release(api, network, "secured"), CertificateAuthority(network.directory, "ca")
 
     def issue() -> dict[str, str]:
-        pem = authority.issue("node.pem", "kafka", "DNS:*.kafka-headless.secured.svc.cluster.local,DNS:*.secured.svc.cluster.local")
-        key, certificate = re.split("(?=-----BEGIN CERTIFICATE)", pem.read_text())
-        return {"tls.key": key.strip(), "tls.crt": certificate, "ca.crt": authority.certificate.read_text()}
+        return tls_secret(authority, "kafka", "DNS:*.kafka-headless.secured.svc.cluster.local,DNS:*.secured.svc.cluster.local")
 
     release.create_secret("tls", issue())
     release.create_secret("sasl", {"admin": "a \"b\" \\n $c & ';é", "next-admin": "next"})
@@ -325,3 +413,43 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     assert ottla(client, f"consume orders --from-beginning -n 1 {alice}")
     assert "kafka-external-2.secured.svc.cluster.local:9095" in ottla(client, f"cluster describe {alice}")
     assert client.exec("ottla", "topics", "create", "other", *alice.split()).returncode == 1
+
+
+def test_clients_log_in_with_certificates_and_external_ones_have_their_own_authorities(api: ControlPlane, network: Network) -> None:
+    release, domain = Release(api, network, "mutual"), "mutual.svc.cluster.local"
+    internal, public, partners = (CertificateAuthority(network.directory, name) for name in ("internal", "public", "partners"))
+    release.create_secret("tls", tls_secret(internal, "kafka", f"DNS:*.kafka-headless.{domain},DNS:kafka.{domain}"))
+    release.create_secret("public", tls_secret(public, "outside", f"DNS:*.{domain}"))
+    release.create_secret("partners", {"ca.crt": partners.certificate.read_text()})
+    release.helm("install", values={
+        "brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "replicationFactor": 1, "schemaRegistry": {"enabled": True},
+        "tls": {"secretName": "tls", "clientAuth": "required", "superUsers": ["CN=kafka"]},
+        "external": {"enabled": True, "type": "ClusterIP", "addresses": [f"kafka-external-0.{domain}"], "bootstrap": {"enabled": True},
+                     "tls": {"secretName": "public", "clientCaSecretName": "partners"}},
+        "apply": {"resources": {"topics": [{"name": "0123"}], "acls": [{"principal": "User:CN=alice", "topic": "0123", "operations": ["Write"]}]}},
+    })
+    release.roll_out()
+    release.helm("test")
+    pod = release.pods[BROKERS[0]]
+    for source, name in ((public.certificate, "public.crt"), (partners.issue("alice.pem", "alice", "DNS:alice"), "alice.pem")):
+        (pod.mounts["/tmp"] / name).write_text(source.read_text())
+        (pod.mounts["/tmp"] / name).chmod(0o644)
+    outside = f"-b kafka-external-bootstrap.{domain}:9095 -X security.protocol=SSL -X ssl.truststore.location=/tmp/public.crt"
+    alice = f"{outside} -X ssl.keystore.location=/tmp/alice.pem"
+    ottla(pod.container, f"produce 0123 {alice}", stdin="from outside\n")
+    assert ottla(pod.container, "consume 0123 --until-end") == "from outside\n"
+    assert pod.container.exec("ottla", *f"topics create other {alice}".split()).returncode == 1
+    anonymous = f"-b kafka.{domain}:9092 -X security.protocol=SSL -X ssl.truststore.location=/etc/ottla/tls/ca.crt"
+    for options in (anonymous, outside, f"{outside} -X ssl.keystore.location=/tmp/keystore.pem"):
+        assert pod.container.exec("ottla", *f"topics list {options}".split()).returncode == 1, options
+
+
+def test_the_apply_job_reports_a_rejected_login(api: ControlPlane, network: Network) -> None:
+    release = Release(api, network, "login")
+    values = {"brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "replicationFactor": 1, "scaleDownGuard": {"enabled": False}}
+    for name in ("right", "wrong"):
+        release.create_secret(name, {"admin": name})
+    release.helm("install", values=values | {"sasl": {"secretName": "right"}})
+    release.roll_out()
+    release.helm("upgrade", values=values | {"sasl": {"secretName": "wrong"}, "apply": {"resources": {"topics": [{"name": "a"}]}}}, succeeds=False)
+    assert "reject the login" in release.job_logs["kafka-apply"] and "are online" not in release.job_logs["kafka-apply"]

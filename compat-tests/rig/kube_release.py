@@ -97,7 +97,7 @@ class Release:
                 self.pods[name] = self.run(name, template)
 
     def roll_out(self, on_ready: Callable[[str], None] = lambda name: None) -> list[str]:
-        """Deletes surplus pods, and replaces outdated ones by readiness alone, without minReadySeconds. Returns the replaced pods."""
+        """Deletes surplus pods, and replaces outdated ones after one successful probe each, without the pause. Returns the replaced pods."""
         desired = self._desired_pods()
         for name in self.pods.keys() - desired.keys():
             self.delete(name)

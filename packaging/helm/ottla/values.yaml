@@ -1,3 +1,5 @@
+# Quote a name or a setting that YAML would read as a number or a boolean, such as "0123", "2024.10", "no" or "9223372036854775807".
+
 image:
   # Required, such as registry.example.com/ottla.
   repository: ""
@@ -8,6 +10,10 @@ image:
 
 # The prefix of all object names. The default is the release name. Fixed at installation.
 fullnameOverride: ""
+# Follows the release name in the default prefix, and is the label app.kubernetes.io/name. Fixed at installation.
+nameOverride: ""
+# Labels for every object and pod. Selectors and volume claims do not get them.
+commonLabels: {}
 # From `ottla random-uuid`. The default is derived from the namespace and the name. Fixed at installation.
 clusterId: ""
 # Fixed at installation.
@@ -26,7 +32,7 @@ brokers:
     size: 20Gi
     # Empty for the default StorageClass.
     className: ""
-  # A CPU limit is rejected, because a broker that is throttled for 1.5 s is fenced.
+  # Leave headroom in a CPU limit, because a broker that stalls for 1.5 s is fenced.
   # A broker sizes its buffers and caches by its memory limit, or without one by the Kubernetes node's memory.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
@@ -34,6 +40,8 @@ brokers:
   tolerations: []
   # Replaces the default, which prefers a different Kubernetes node for each pod.
   affinity: {}
+  # The default labelSelector matches these pods. A constraint for racks.label replaces that of racks.enabled.
+  topologySpreadConstraints: []
 
 controllers:
   # 1, 3 or 5. Fixed at installation.
@@ -48,12 +56,18 @@ controllers:
   nodeSelector: {}
   tolerations: []
   affinity: {}
+  topologySpreadConstraints: []
 
 racks:
   # Spreads the pods over the zones, and sets broker.rack to the zone.
   enabled: false
   # A node label that is copied to pods. Kubernetes 1.35 and later copy this one.
   label: topology.kubernetes.io/zone
+
+service:
+  # For the Service that clients in Kubernetes bootstrap from.
+  annotations: {}
+  headlessAnnotations: {}
 
 # One Service for each broker. In host and annotations, {id} stands for the broker's id.
 external:
@@ -62,16 +76,34 @@ external:
   type: NodePort
   # The advertised host. It must contain {id}, except with NodePort, where the default is the Kubernetes node's address.
   host: ""
+  # Instead of host: broker N advertises entry N, which is HOST, HOST:PORT or [IPV6]:PORT. In annotations, {host} stands for its host.
+  # A change restarts the brokers, so list spare entries if you plan to add brokers.
+  addresses: []
   # The advertised port with LoadBalancer and ClusterIP.
   port: 9095
   # Broker N gets this node port plus N.
   firstNodePort: 30092
   annotations: {}
   loadBalancerSourceRanges: []
+  # One more Service of the same type, which selects every ready broker.
+  bootstrap:
+    enabled: false
+    # 0 for firstNodePort minus 1.
+    nodePort: 0
+    annotations: {}
+  tls:
+    # A Secret with tls.crt and tls.key for this listener alone. It also works without tls.secretName.
+    secretName: ""
+    # A Secret with ca.crt. External clients then log in with a certificate from that CA, instead of SASL.
+    clientCaSecretName: ""
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. It turns on TLS for every listener.
   secretName: ""
+  # none, or required: clients and nodes need a certificate from ca.crt, in addition to SASL if that is on.
+  clientAuth: none
+  # Certificate subjects, such as CN=kafka. They turn on ACLs. Without SASL, the first must be the subject of tls.crt.
+  superUsers: []
 
 sasl:
   # A Secret with the password of each super user under that user's name. It turns on SASL and ACLs for every listener.
@@ -98,25 +130,32 @@ monitoring:
     interval: 30s
     labels: {}
     # Required with SASL: a Secret with the username and password of a user who may describe the cluster.
+    # Required with tls.superUsers and without SASL: a Secret with such a user's tls.crt and tls.key.
     secretName: ""
 
 # `ottla apply` runs after each install and upgrade if resources is not empty.
 apply:
-  # The file's content: topics, users, acls and quotas.
+  # The file's content: scope, topics, users, acls and quotas.
   resources: {}
   # A Secret with the variables that the users' passwordEnv fields name.
   secretName: ""
-  # Passes --prune, which deletes what the file does not list. It implies allowDataLoss.
+  # Passes --prune, which deletes what the file owns and does not list. It implies allowDataLoss.
   prune: false
-  # Confirms changes that can delete records of an existing topic, such as a lower retention.ms. Otherwise they fail the Job.
+  # Confirms changes that can delete records of an existing topic, such as a lower retention.ms, and more partitions for a
+  # compacted topic. Otherwise they fail the Job.
   allowDataLoss: false
 
 # Rejects an upgrade or rollback that removes a broker with replicas. It needs a cluster that responds.
 scaleDownGuard:
   enabled: true
 
+# The apply, guard and test Jobs.
+jobs:
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+
 rollout:
-  # The pause after a pod is ready, in which DNS caches drop its previous address.
+  # How long a pod must be in sync before it is ready. DNS caches drop its previous address in this time.
   minReadySeconds: 30
   # How long a broker delays its shutdown while it is in the ISR of an under-replicated partition.
   stopDelaySeconds: 120
@@ -129,6 +168,10 @@ networkPolicy:
   http: []
 
 serviceAccount:
+  # If false, the pods use an existing account.
+  create: true
+  # The default is the prefix of the object names, or `default` if create is false.
+  name: ""
   annotations: {}
 
 # On OpenShift, set the three ids to null.

@@ -3,3 +3,11 @@ set -euo pipefail
 profile=$XDG_CONFIG_HOME/ottla/default.properties
 mkdir -p "${profile%/*}"
 printf '%s\n' "$CLIENT_PROPERTIES" >"$profile"
+
+# A key store is one file, but a TLS Secret has two. Takes the Secret's directory and the store, and does nothing without a key.
+write_keystore() {
+    [[ -f $1/tls.key ]] || return 0
+    awk 1 "$1/tls.key" "$1/tls.crt" >"$2.new" || return
+    cmp -s "$2.new" "$2" || mv "$2.new" "$2"
+}
+write_keystore /etc/ottla/tls /tmp/keystore.pem

@@ -14,7 +14,11 @@ if ((ordinal < VOTERS)); then
     listeners+=,CONTROLLER://:9093
     advertised+=,CONTROLLER://$host:9093
 fi
-if [[ -v EXTERNAL_HOST ]]; then
+if [[ -v EXTERNAL_ADDRESSES ]]; then
+    read -ra addresses <<<"$EXTERNAL_ADDRESSES"
+    listeners+=,EXTERNAL://:9095
+    advertised+=,EXTERNAL://${addresses[id]:?external.addresses has no entry for this broker}
+elif [[ -v EXTERNAL_HOST ]]; then
     external=${EXTERNAL_HOST//'{id}'/$id}
     [[ $external != *:* ]] || external=[$external]
     listeners+=,EXTERNAL://:9095
@@ -42,14 +46,23 @@ if [[ -v SUPER_USERS ]]; then
     export SECRET_JAAS="$jaas;"
 fi
 
-# The node reloads a key store that is one file, but a TLS Secret has two. The loop passes renewals on.
-write_keystore() {
-    awk 1 /etc/ottla/tls/tls.key /etc/ottla/tls/tls.crt >/tmp/keystore.new || return
-    cmp -s /tmp/keystore.new /tmp/keystore.pem || mv /tmp/keystore.new /tmp/keystore.pem
-}
-if [[ -d /etc/ottla/tls ]]; then
-    write_keystore
-    while sleep 5; do write_keystore || true; done &
+# Only brokers mount the Secrets of the external listener.
+ssl=listener.name.external.ssl
+if [[ -d /etc/ottla/external-tls ]]; then
+    write_keystore /etc/ottla/external-tls /tmp/external-keystore.pem
+    options+=(--override "$ssl.keystore.type=PEM" --override "$ssl.keystore.location=/tmp/external-keystore.pem")
+fi
+if [[ -d /etc/ottla/external-ca ]]; then
+    options+=(--override "$ssl.truststore.type=PEM" --override "$ssl.truststore.location=/etc/ottla/external-ca/ca.crt")
+    options+=(--override "$ssl.client.auth=required")
+fi
+
+# The node reloads its key stores. The loop passes renewals on.
+if [[ -d /etc/ottla/tls || -d /etc/ottla/external-tls ]]; then
+    while sleep 5; do
+        write_keystore /etc/ottla/tls /tmp/keystore.pem || true
+        write_keystore /etc/ottla/external-tls /tmp/external-keystore.pem || true
+    done &
 fi
 
 # Secret settings are in a Secret of their own. /tmp is in memory.

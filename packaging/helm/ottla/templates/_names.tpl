@@ -1,11 +1,12 @@
 {{/* Names and addresses. None depends on brokers.replicas, so scaling restarts no pod. */}}
 
 {{- define "ottla.name" -}}
-{{ .Values.fullnameOverride | default .Release.Name }}
+{{- $suffix := .Values.nameOverride | default "" }}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-" $suffix) (contains $suffix .Release.Name)) }}
 {{- end }}
 
 {{- define "ottla.selector" -}}
-app.kubernetes.io/name: ottla
+app.kubernetes.io/name: {{ .Values.nameOverride | default "ottla" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -16,8 +17,17 @@ name: {{ print (include "ottla.name" $root) (last .) | quote }}
 namespace: {{ $root.Release.Namespace | quote }}
 labels:
   {{- include "ottla.selector" $root | nindent 2 }}
-  app.kubernetes.io/version: {{ $root.Chart.AppVersion | quote }}
-  app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+  {{- $own := dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service }}
+  {{- merge (dict) ($root.Values.commonLabels | default dict) $own | toYaml | nindent 2 }}
+{{- end }}
+
+{{/* Empty for an existing account. An upgrade with --reuse-values can lack the value. */}}
+{{- define "ottla.createsServiceAccount" -}}
+{{ if dig "create" true .Values.serviceAccount }}true{{ end }}
+{{- end }}
+
+{{- define "ottla.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (ternary "default" (include "ottla.name" .) (empty (include "ottla.createsServiceAccount" .))) }}
 {{- end }}
 
 {{- define "ottla.serviceHost" -}}
@@ -53,6 +63,27 @@ labels:
 
 {{- define "ottla.protocol" -}}
 {{ if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{- define "ottla.externalProtocol" -}}
+{{- $tls := .Values.external.tls | default dict }}
+{{- if and .Values.sasl.secretName (not $tls.clientCaSecretName) }}SASL_{{ end }}
+{{- if or .Values.tls.secretName $tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* Empty unless the nodes and their clients need certificates. */}}
+{{- define "ottla.requiresCertificates" -}}
+{{ if eq (toString .Values.tls.clientAuth) "required" }}true{{ end }}
+{{- end }}
+
+{{/* The entries of external.addresses, each with its port, separated by spaces. */}}
+{{- define "ottla.externalAddresses" -}}
+{{- with .Values.external }}
+{{- range $id, $address := .addresses }}
+{{- if $id }} {{ end }}{{ $address }}
+{{- if not (regexMatch ":[0-9]+$" $address) }}:{{ ternary (add $.Values.external.firstNodePort $id) (int $.Values.external.port) (eq $.Values.external.type "NodePort") }}{{ end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* What an upgrade must not change. */}}

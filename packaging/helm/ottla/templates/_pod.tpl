@@ -2,12 +2,10 @@
 
 {{/* A mesh sidecar accepts connections for a dead broker, and keeps a Job from completing. */}}
 {{- define "ottla.podLabels" -}}
-{{ include "ottla.selector" . }}
-sidecar.istio.io/inject: "false"
+{{ merge (include "ottla.selector" . | fromYaml) (.Values.commonLabels | default dict) (dict "sidecar.istio.io/inject" "false") | toYaml }}
 {{- end }}
 
 {{- define "ottla.podSpec" -}}
-serviceAccountName: {{ include "ottla.name" . | quote }}
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{ toJson .Values.podSecurityContext }}

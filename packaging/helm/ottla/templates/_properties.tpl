@@ -13,7 +13,7 @@ log.dirs=/var/lib/ottla/data
 controller.quorum.voters={{ include "ottla.voters" . }}
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
-listener.security.protocol.map=CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }},INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }}
+listener.security.protocol.map=CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }},INTERNAL:{{ $protocol }},EXTERNAL:{{ ternary (include "ottla.externalProtocol" .) $protocol (not (empty .Values.external.enabled)) }}
 http.listener=:9404
 http.security.protocol={{ $protocol }}
 default.replication.factor={{ $factor }}
@@ -30,6 +30,18 @@ ssl.keystore.location=/tmp/keystore.pem
 ssl.truststore.type=PEM
 ssl.truststore.location=/etc/ottla/tls/ca.crt
 {{- end }}
+{{- if include "ottla.requiresCertificates" . }}
+{{- range list "client" "controller" "internal" "external" }}
+listener.name.{{ . }}.ssl.client.auth=required
+{{- end }}
+{{- if not .Values.sasl.secretName }}
+{{- /* The kubelet's probes have no certificate. */}}
+listener.name.http.ssl.client.auth=requested
+{{- end }}
+{{- if (.Values.schemaRegistry).enabled }}
+listener.name.registry.ssl.client.auth=required
+{{- end }}
+{{- end }}
 {{- if .Values.sasl.secretName }}
 {{- /* The nodes use PLAIN, because a SCRAM user is stored at formatting and would not follow its Secret. */}}
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
@@ -40,8 +52,10 @@ listener.name.controller.sasl.enabled.mechanisms=PLAIN
 {{- range list "client" "controller" "internal" "external" "http" }}
 listener.name.{{ . }}.plain.sasl.jaas.config=${env:SECRET_JAAS}
 {{- end }}
+{{- end }}
+{{- with concat (ternary list .Values.sasl.superUsers (empty .Values.sasl.secretName)) (.Values.tls.superUsers | default list) }}
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users=User:{{ join ";User:" .Values.sasl.superUsers }}
+super.users=User:{{ join ";User:" . | replace `\` `\\` }}
 {{- end }}
 {{- if (.Values.schemaRegistry).enabled }}
 schema.registry.listener=:8081
@@ -90,6 +104,10 @@ security.protocol={{ include "ottla.protocol" . }}
 {{- if .Values.tls.secretName }}
 ssl.truststore.type=PEM
 ssl.truststore.location=/etc/ottla/tls/ca.crt
+{{- end }}
+{{- if include "ottla.requiresCertificates" . }}
+ssl.keystore.type=PEM
+ssl.keystore.location=/tmp/keystore.pem
 {{- end }}
 {{- if .Values.sasl.secretName }}
 {{ include "ottla.providerProperties" . }}

@@ -1,10 +1,12 @@
+{{- if include "ottla.createsServiceAccount" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "ottla.metadata" (list . "") | nindent 2 }}
+  {{- set (include "ottla.metadata" (list . "") | fromYaml) "name" (include "ottla.serviceAccount" .) | toYaml | nindent 2 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -31,6 +31,10 @@ spec:
       annotations:
         linkerd.io/inject: disabled
     spec:
+      {{- /* An account that this upgrade names and creates does not exist yet when the guard runs. */}}
+      {{- if not (and (eq $job "guard") .Values.serviceAccount.name (include "ottla.createsServiceAccount" .)) }}
+      serviceAccountName: {{ include "ottla.serviceAccount" . | quote }}
+      {{- end }}
       {{- include "ottla.podSpec" . | nindent 6 }}
       restartPolicy: Never
       nodeSelector: {{ toJson .Values.brokers.nodeSelector }}
@@ -42,6 +46,9 @@ spec:
             - {name: VOTER_IDS, value: {{ regexReplaceAll "@[^,]*,?" (include "ottla.voters" .) " " | trim | quote }}}
             - {name: BOOTSTRAP_SERVERS, value: {{ include "ottla.bootstrapServers" . | quote }}}
             - {name: SERVICE, value: "{{ include "ottla.serviceHost" . }}:9092"}
+            {{- if and $isApply .Values.tls.superUsers (not .Values.sasl.secretName) }}
+            - {name: PRINCIPAL, value: {{ print "User:" (first .Values.tls.superUsers) | quote }}}
+            {{- end }}
           {{- if and $isApply .Values.apply.secretName }}
           envFrom:
             - secretRef: {name: {{ quote .Values.apply.secretName }}}
@@ -51,8 +58,7 @@ spec:
           {{- else if and $isApply .Values.apply.allowDataLoss }}
           args: [--yes]
           {{- end }}
-          resources:
-            requests: {cpu: 50m, memory: 64Mi}
+          resources: {{ (.Values.jobs).resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             {{- if $isApply }}
@@ -63,7 +69,7 @@ spec:
             {{- end }}
       volumes:
         - name: tmp
-          emptyDir: {}
+          emptyDir: {medium: Memory, sizeLimit: 8Mi}
         {{- if $isApply }}
         - name: apply
           configMap: {name: {{ include "ottla.name" . }}-apply}
@@ -72,7 +78,9 @@ spec:
         - name: tls
           secret:
             secretName: {{ quote . }}
+            {{- if not (include "ottla.requiresCertificates" $) }}
             items: [{key: ca.crt, path: ca.crt}]
+            {{- end }}
         {{- end }}
 {{- end }}
 {{- end }}

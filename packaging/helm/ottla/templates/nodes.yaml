@@ -11,6 +11,7 @@
 {{- $hasVoters := ne $isBroker .Values.controllers.dedicated }}
 {{- $labels := set (include "ottla.selector" . | fromYaml) "app.kubernetes.io/component" $component }}
 {{- $selector := dict "matchLabels" $labels | toJson }}
+{{- $externalTls := ternary (.Values.external.tls | default dict) dict (and $isBroker (not (empty .Values.external.enabled))) }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
 ---
 apiVersion: policy/v1
@@ -33,7 +34,6 @@ spec:
   # No pod is ready before a majority of the controllers runs.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  minReadySeconds: {{ .Values.rollout.minReadySeconds }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector: {{ $selector }}
   volumeClaimTemplates:
@@ -59,6 +59,7 @@ spec:
         {{- end }}
         {{- merge $checksum .Values.podAnnotations (dict "linkerd.io/inject" "disabled") | toYaml | nindent 8 }}
     spec:
+      serviceAccountName: {{ include "ottla.serviceAccount" . | quote }}
       {{- include "ottla.podSpec" . | nindent 6 }}
       # The controlled shutdown can take a minute after the preStop hook.
       terminationGracePeriodSeconds: {{ add 90 (ternary .Values.rollout.stopDelaySeconds 0 $isBroker) }}
@@ -79,12 +80,19 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector: {{ $selector }}
       {{- end }}
-      {{- if .Values.racks.enabled }}
+      {{- $constraints := $pool.topologySpreadConstraints | default list }}
+      {{- $needsRackConstraint := .Values.racks.enabled }}
+      {{- range $constraints }}
+      {{- $needsRackConstraint = and $needsRackConstraint (ne (toString .topologyKey) $.Values.racks.label) }}
+      {{- end }}
+      {{- if $needsRackConstraint }}
+      {{- $constraints = append $constraints (dict "maxSkew" 1 "topologyKey" .Values.racks.label "whenUnsatisfiable" "DoNotSchedule") }}
+      {{- end }}
+      {{- with $constraints }}
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: {{ .Values.racks.label }}
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector: {{ $selector }}
+        {{- range . }}
+        - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (fromJson $selector)) | toJson }}
+        {{- end }}
       {{- end }}
       containers:
         - name: ottla
@@ -107,7 +115,9 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['{{ .Values.racks.label }}']"}
             {{- end }}
-            {{- if and $isBroker .Values.external.enabled }}
+            {{- if and $isBroker .Values.external.enabled .Values.external.addresses }}
+            - {name: EXTERNAL_ADDRESSES, value: {{ include "ottla.externalAddresses" . | quote }}}
+            {{- else if and $isBroker .Values.external.enabled }}
             - name: EXTERNAL_HOST
               {{- with .Values.external.host }}
               value: {{ quote . }}
@@ -160,6 +170,8 @@ spec:
           readinessProbe:
             httpGet: {path: /health/in-sync, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
+            # This is the pause of a rollout. Kubernetes before 1.34 ignores minReadySeconds with Parallel, and a node drain always does.
+            successThreshold: {{ div (add .Values.rollout.minReadySeconds 3) 2 }}
             timeoutSeconds: 5
           resources: {{ toJson $pool.resources }}
           volumeMounts:
@@ -171,6 +183,12 @@ spec:
             {{- end }}
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/ottla/tls, readOnly: true}
+            {{- end }}
+            {{- if $externalTls.secretName }}
+            - {name: ottla-external-tls, mountPath: /etc/ottla/external-tls, readOnly: true}
+            {{- end }}
+            {{- if $externalTls.clientCaSecretName }}
+            - {name: ottla-external-ca, mountPath: /etc/ottla/external-ca, readOnly: true}
             {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
@@ -187,6 +205,16 @@ spec:
         {{- with .Values.tls.secretName }}
         - name: tls
           secret: {secretName: {{ quote . }}}
+        {{- end }}
+        {{- with $externalTls.secretName }}
+        - name: ottla-external-tls
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        {{- with $externalTls.clientCaSecretName }}
+        - name: ottla-external-ca
+          secret:
+            secretName: {{ quote . }}
+            items: [{key: ca.crt, path: ca.crt}]
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}

@@ -1,5 +1,6 @@
 {{- $monitor := .Values.monitoring.serviceMonitor }}
 {{- if $monitor.enabled }}
+{{- $usesCertificate := and .Values.tls.superUsers (not .Values.sasl.secretName) }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -14,16 +15,25 @@ spec:
     - port: http
       path: /metrics
       interval: {{ quote $monitor.interval }}
+      {{- if .Values.nameOverride }}
+      # The alert rules expect this job name.
+      relabelings: [{targetLabel: job, replacement: ottla}]
+      {{- end }}
       {{- with .Values.tls.secretName }}
       scheme: https
       tlsConfig:
         serverName: {{ include "ottla.serviceHost" $ }}
         ca:
           secret: {name: {{ quote . }}, key: ca.crt}
+        {{- if $usesCertificate }}
+        cert:
+          secret: {name: {{ quote $monitor.secretName }}, key: tls.crt}
+        keySecret: {name: {{ quote $monitor.secretName }}, key: tls.key}
+        {{- end }}
       {{- end }}
-      {{- with $monitor.secretName }}
+      {{- if and $monitor.secretName (not $usesCertificate) }}
       basicAuth:
-        username: {name: {{ quote . }}, key: username}
-        password: {name: {{ quote . }}, key: password}
+        username: {name: {{ quote $monitor.secretName }}, key: username}
+        password: {name: {{ quote $monitor.secretName }}, key: password}
       {{- end }}
 {{- end }}

@@ -2,6 +2,9 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "ottla.metadata" (list . "") | nindent 2 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   selector:
     {{- include "ottla.selector" . | nindent 4 }}
@@ -17,6 +20,9 @@ kind: Service
 metadata:
   {{- include "ottla.metadata" (list . "-headless") | nindent 2 }}
     app.kubernetes.io/component: headless
+  {{- with (.Values.service).headlessAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   clusterIP: None
   # A node must be reachable to become ready.
@@ -35,7 +41,11 @@ kind: Service
 metadata:
   {{- include "ottla.metadata" (list $ (printf "-external-%d" $id)) | nindent 2 }}
   {{- with .annotations }}
-  annotations: {{ toJson . | replace "{id}" (toString $id) }}
+  {{- $text := toJson . | replace "{id}" (toString $id) }}
+  {{- with $.Values.external.addresses }}
+  {{- $text = replace "{host}" (regexReplaceAll ":[0-9]+$" (index . $id) "" | trimAll "[]") $text }}
+  {{- end }}
+  annotations: {{ $text }}
   {{- end }}
 spec:
   type: {{ .type }}
@@ -52,6 +62,33 @@ spec:
       targetPort: external
       {{- if eq .type "NodePort" }}
       nodePort: {{ add .firstNodePort $id }}
+      {{- end }}
+{{- end }}
+{{- end }}
+{{- if (.Values.external.bootstrap).enabled }}
+{{- with .Values.external }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "ottla.metadata" (list $ "-external-bootstrap") | nindent 2 }}
+  {{- with .bootstrap.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: {{ .type }}
+  {{- with .loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector:
+    {{- include "ottla.selector" $ | nindent 4 }}
+    app.kubernetes.io/component: broker
+  ports:
+    - name: external
+      port: {{ .port }}
+      targetPort: external
+      {{- if eq .type "NodePort" }}
+      nodePort: {{ .bootstrap.nodePort | default (sub .firstNodePort 1) }}
       {{- end }}
 {{- end }}
 {{- end }}

@@ -17,13 +17,41 @@
   {{- if and (not .controllers.dedicated) (lt (int .brokers.replicas) (int .controllers.replicas)) }}
     {{- fail (printf "brokers.replicas (%v) is less than controllers.replicas (%v), and the first brokers are the controllers" .brokers.replicas .controllers.replicas) }}
   {{- end }}
-  {{- range $key, $pool := pick . "brokers" "controllers" }}
-    {{- if (($pool.resources).limits).cpu }}
-      {{- fail (printf "Remove %s.resources.limits.cpu: a node that is throttled for 1.5 s is treated as failed" $key) }}
+  {{- range list "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" "app.kubernetes.io/managed-by" "ottla/node" }}
+    {{- if hasKey ($.Values.commonLabels | default dict) . }}
+      {{- fail (printf "Remove %s from commonLabels: the chart's selectors or Helm depend on it" .) }}
     {{- end }}
   {{- end }}
-  {{- if and .external.enabled (ne .external.type "NodePort") (not (contains "{id}" .external.host)) }}
-    {{- fail "external.host must contain {id}, or all brokers would advertise the same address" }}
+  {{- if and .serviceAccount.annotations (not (include "ottla.createsServiceAccount" $)) }}
+    {{- fail "serviceAccount.annotations has no effect on an existing account. Annotate the account itself" }}
+  {{- end }}
+  {{- if and .external.enabled .external.addresses }}
+    {{- $addresses := include "ottla.externalAddresses" $ | splitList " " }}
+    {{- if .external.host }}
+      {{- fail "Set only one of external.host and external.addresses" }}
+    {{- end }}
+    {{- if lt (len $addresses) (int .brokers.replicas) }}
+      {{- fail (printf "external.addresses needs an entry for each of the %v brokers, but has %d" .brokers.replicas (len $addresses)) }}
+    {{- end }}
+    {{- if ne (len $addresses) (len (uniq $addresses)) }}
+      {{- fail "external.addresses gives two brokers the same address" }}
+    {{- end }}
+    {{- range $addresses }}
+      {{- if gt (splitList ":" . | last | atoi) 65535 }}
+        {{- fail (printf "The port of %s in external.addresses is above 65535" .) }}
+      {{- end }}
+    {{- end }}
+  {{- else if and .external.enabled (ne .external.type "NodePort") (not (contains "{id}" .external.host)) }}
+    {{- fail "external.host must contain {id}, or all brokers would advertise the same address. For names without a pattern, use external.addresses" }}
+  {{- end }}
+  {{- if and (.external.tls).clientCaSecretName (not (or .external.tls.secretName .tls.secretName)) }}
+    {{- fail "external.tls.clientCaSecretName needs TLS. Set external.tls.secretName or tls.secretName" }}
+  {{- end }}
+  {{- if and (include "ottla.requiresCertificates" $) (not .tls.secretName) }}
+    {{- fail "tls.clientAuth needs TLS. Set tls.secretName" }}
+  {{- end }}
+  {{- if and .tls.superUsers (not (or .sasl.secretName (include "ottla.requiresCertificates" $))) }}
+    {{- fail "tls.superUsers turns on ACLs, so the nodes must log in. Set tls.clientAuth to required, or sasl.secretName" }}
   {{- end }}
   {{- if and (not .tieredStorage.url) (compact (values .tieredStorage)) }}
     {{- fail "Set tieredStorage.url, or the other tieredStorage values have no effect" }}
@@ -33,12 +61,26 @@
       {{- fail (printf "The credentials in tieredStorage.%s would be stored in a ConfigMap. Use tieredStorage.secretName" $key) }}
     {{- end }}
   {{- end }}
-  {{- if and .monitoring.serviceMonitor.enabled .sasl.secretName (not .monitoring.serviceMonitor.secretName) }}
-    {{- fail "Set monitoring.serviceMonitor.secretName: with SASL, /metrics needs a login" }}
+  {{- if and .monitoring.serviceMonitor.enabled (or .sasl.secretName .tls.superUsers) (not .monitoring.serviceMonitor.secretName) }}
+    {{- fail "Set monitoring.serviceMonitor.secretName: with ACLs, /metrics needs a login" }}
   {{- end }}
   {{- range .apply.resources.users }}
     {{- if hasKey . "password" }}
       {{- fail (printf "The password of user %v would be stored in a ConfigMap. Use passwordEnv and apply.secretName" .name) }}
+    {{- end }}
+  {{- end }}
+  {{- /* Helm reads a number of a values file as a float, and one of --set exactly. The schema cannot tell them apart. */}}
+  {{- $settings := dict "config" .config }}
+  {{- range .apply.resources.topics }}
+    {{- $_ := set $settings (printf "the config of topic %v" .name) .config }}
+  {{- end }}
+  {{- range $place, $values := $settings }}
+    {{- range $key, $value := $values }}
+      {{- if and (kindIs "float64" $value) (ne $key "log.cleaner.io.max.bytes.per.second") }}
+        {{- if or (ge $value 9007199254740992.0) (le $value -9007199254740992.0) }}
+          {{- fail (printf "Quote the value of %s in %s: Helm rounds a number of this size" $key $place) }}
+        {{- end }}
+      {{- end }}
     {{- end }}
   {{- end }}
   {{- $managed := list "node.id" "broker.id" "broker.rack" "process.roles" "log.dir" "log.dirs" "metadata.log.dir" "config.providers"
@@ -56,6 +98,10 @@
   {{- $installed := dig "annotations" "ottla/identity" "" .metadata }}
   {{- $release := dig "labels" "app.kubernetes.io/instance" "" .metadata }}
   {{- if and $installed (eq $release $.Release.Name) (ne $installed (include "ottla.identity" $)) }}
-    {{- fail (printf "controllers.replicas, controllers.dedicated, clusterId, clusterDomain and fullnameOverride are fixed at installation. The cluster id and the voters are %s" $installed) }}
+    {{- fail (printf "controllers.replicas, controllers.dedicated, clusterId, clusterDomain, nameOverride and fullnameOverride are fixed at installation. The cluster id and the voters are %s" $installed) }}
+  {{- end }}
+  {{- $label := dig "labels" "app.kubernetes.io/name" "" .metadata }}
+  {{- if and $installed (eq $release $.Release.Name) (ne $label ($.Values.nameOverride | default "ottla")) }}
+    {{- fail (printf "nameOverride is fixed at installation. The pods are selected by the name %s" $label) }}
   {{- end }}
 {{- end }}
