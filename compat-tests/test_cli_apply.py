@@ -71,7 +71,9 @@ def test_create_update_and_prune(node, tmp_path):
     rejected = deploy.run("apply", file, status=2).stderr
     assert loss in rejected and "--yes" in rejected
     assert loss in deploy.run("apply", file, "--dry-run").stdout
-    assert deploy.run("apply", file, "--yes").stdout.splitlines() == [
+    applied = deploy.run("apply", file, "--yes").stdout.splitlines()
+    assert "The topic is compacted" in applied.pop(2)
+    assert applied == [
         "Updated topic orders", "  partitions: 2 -> 3",
         "Set the password of user app (SCRAM-SHA-512)",
         "Updated topic orders", "  retention.ms: 604800000 -> 86400000", loss,

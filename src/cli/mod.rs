@@ -92,8 +92,10 @@ enum Command {
     #[cfg(feature = "schema-registry")]
     #[command(alias = "schema")]
     Schemas(commands::schemas::SchemasArgs),
-    /// Create and update topics, users, ACLs and quotas from a YAML or JSON file
+    /// Create and update topics, users, ACLs and quotas from YAML or JSON files
     Apply(commands::apply::ApplyArgs),
+    /// Print the topics, users, ACLs and quotas of a cluster as a file for apply, without passwords
+    Export(commands::export::ExportArgs),
     /// Inspect and abort transactions
     #[command(alias = "transactions")]
     Txn(commands::txn::TxnArgs),
@@ -242,6 +244,9 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Apply(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::apply::run(cx, &args).await
+        })),
+        Command::Export(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::export::run(cx, &args).await
         })),
         Command::Mirror(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             Box::pin(commands::mirror::run(cx, &args)).await

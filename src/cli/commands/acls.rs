@@ -6,9 +6,9 @@ use super::acl_args::{self, EntryArgs, PatternArgs};
 use super::output::Confirmation;
 use super::report::cell;
 use super::{CommonArgs, Context, json};
-use crate::admin::AdminError;
 use crate::admin::acls::{self, Acl};
 use crate::admin::items::{ItemResult, item_error};
+use crate::admin::{AdminError, doubts};
 use crate::telemetry::text::counted;
 
 const COLUMNS: [&str; 7] =
@@ -63,7 +63,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &AclsArgs) -> Result<(),
         }
         Action::Add { resources, entries, dry_run } => {
             let acls = entries.to_add(resources)?;
-            acls.iter().for_each(|acl| warn_if_unmatchable(cx, acl));
+            acls.iter().flat_map(doubts::acl).for_each(|warning| cx.out.warn_once(&warning));
             let results =
                 if *dry_run { vec![Ok(()); acls.len()] } else { acls::create(client, &acls).await? };
             let items: Vec<_> =
@@ -89,26 +89,6 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &AclsArgs) -> Result<(),
         }
     }
     Ok(())
-}
-
-/// Brokers accept an ACL that no request can match.
-fn warn_if_unmatchable(cx: &Context<'_>, acl: &Acl) {
-    let (name, principal) = (acl.pattern.name.as_str(), acl.principal.as_str());
-    if name.contains('*') && (name != "*" || acl.pattern.pattern_type == "PREFIXED") {
-        cx.out.warn_once(&format!("The * in {name} is not a wildcard. For a prefix, omit it and pass --resource-pattern-type prefixed"));
-    }
-    if (acl.pattern.resource_type == "TOPIC" && name.contains(','))
-        || principal.contains(",User:")
-        || acl.host.contains(',')
-    {
-        cx.out.warn_once("A comma does not separate topics, principals or hosts. Repeat the option instead");
-    }
-    if let Some((kind, user)) = principal.split_once(':')
-        && kind.eq_ignore_ascii_case("User")
-        && (kind != "User" || user.starts_with(' '))
-    {
-        cx.out.warn_once(&format!("{principal} does not match User:{}", user.trim()));
-    }
 }
 
 fn item(cx: &Context<'_>, acl: &Acl, result: &ItemResult) -> Value {

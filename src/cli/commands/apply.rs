@@ -1,33 +1,37 @@
 //! `ottla apply`.
 
 use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::output::Confirmation;
 use super::{CommonArgs, Context, acl_args, json, values};
-use crate::admin::apply::{ApplyError, Change, Difference, Manifest, Plan, Planner, Position, Secrets};
+use crate::admin::apply::{
+    ApplyError, Change, Difference, FILE_BYTES_MAX, Manifest, Plan, Planner, Secrets, Sources,
+};
 use crate::admin::items::{ItemResult, item_error};
 use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError};
-use crate::env::disk::read_file;
 use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, Ms};
 
-const FILE_BYTES_MAX: u64 = 4 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct ApplyArgs {
-    /// A YAML or JSON file, or - for standard input
-    file: PathBuf,
-    /// Also delete what the file's sections omit
+    /// YAML or JSON files, folders of them, or - for standard input
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Also delete what the files own and omit
     #[arg(long)]
     prune: bool,
     /// Wait this long for a cluster that is starting, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Ms>,
+    /// Change nothing until this many brokers are online, so that new topics are spread over all of them
+    #[arg(long, value_name = "COUNT")]
+    brokers: Option<usize>,
     /// The principal that the command runs as, if it logs in with a certificate, Kerberos or a token
     #[arg(long, value_parser = acl_args::principal)]
     principal: Option<String>,
@@ -37,49 +41,64 @@ pub(in crate::cli) struct ApplyArgs {
     pub(in crate::cli) common: CommonArgs,
 }
 
-impl ApplyArgs {
-    /// `None` stands for standard input.
-    fn path(&self) -> Option<&Path> {
-        (!matches!(self.file.to_str(), Some("-" | "/dev/stdin"))).then_some(self.file.as_path())
+fn read_sources(cx: &Context<'_>, args: &ApplyArgs) -> Result<Sources, AdminError> {
+    let mut sources = Sources::default();
+    for path in &args.files {
+        if matches!(path.to_str(), Some("-" | "/dev/stdin")) {
+            let content = read_stdin()
+                .map_err(|error| AdminError::Usage(format!("Cannot read standard input: {error}")))?;
+            sources.add_text("standard input", content);
+        } else {
+            sources.add_path(&*cx.env.disk, path)?;
+        }
     }
+    Ok(sources)
+}
 
-    fn source(&self) -> String {
-        self.path().map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
-    }
+fn locate(sources: &Sources, error: ApplyError) -> AdminError {
+    let ApplyError { at, cause } = error;
+    let Some(at) = at else { return cause };
+    AdminError::Usage(format!("{}: {cause}. Nothing was changed", sources.place(at)))
+}
 
-    fn locate(&self, error: ApplyError) -> AdminError {
-        let ApplyError { at, cause } = error;
-        let Some(Position { line, column }) = at else { return cause };
-        AdminError::Usage(format!(
-            "{}, line {line}, column {column}: {cause}. Nothing was changed",
-            self.source()
-        ))
+/// Returns true if the user was asked, and agreed.
+fn confirm(cx: &Context<'_>, confirmation: Confirmation, plan: &Plan) -> Result<bool, AdminError> {
+    let risky: Vec<&Change> = plan.changes.iter().filter(|it| it.needs_confirmation()).collect();
+    if risky.is_empty() || confirmation.dry_run || confirmation.yes {
+        return Ok(false);
     }
+    risky.iter().flat_map(|it| lines(it, true)).for_each(|line| cx.out.note(&line));
+    let noun = if risky.iter().all(|it| it.deletes()) { "deletion" } else { "irreversible change" };
+    cx.out.confirm(confirmation, &format!("Apply the file with {}?", counted(risky.len(), noun)))?;
+    Ok(true)
 }
 
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<(), AdminError> {
-    let content = match args.path() {
-        Some(path) => read_file(&*cx.env.disk, path, FILE_BYTES_MAX),
-        None => read_stdin(),
-    };
-    let content =
-        content.map_err(|error| AdminError::Usage(format!("Cannot read {}: {error}", args.source())))?;
-    let directory = args.path().and_then(Path::parent).unwrap_or(Path::new(""));
-    let secrets = Secrets { environment: cx.environment, disk: &*cx.env.disk, directory };
-    let manifest = Manifest::parse(&content, &secrets).map_err(|error| args.locate(error))?;
-    let (client, plan) = plan_when_ready(cx, args, &manifest).await.map_err(|error| args.locate(error))?;
+    let sources = read_sources(cx, args)?;
+    let located = |error| locate(&sources, error);
+    let secrets = Secrets { environment: cx.environment, disk: &*cx.env.disk };
+    let manifest = Manifest::parse(&sources, &secrets).map_err(located)?;
+    for (at, warning) in &manifest.warnings {
+        cx.out.warn_once(&format!("{}: {warning}", sources.place(*at)));
+    }
+    let (mut client, mut plan) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
+    plan.warnings.iter().for_each(|warning| cx.out.warn_once(warning));
     plan.notes.iter().for_each(|note| cx.out.note(note));
 
-    let dry_run = args.confirmation.dry_run;
-    let deletions: Vec<&Change> = plan.changes.iter().filter(|it| it.deletes()).collect();
-    if !deletions.is_empty() && !dry_run && !args.confirmation.yes {
-        deletions.iter().flat_map(|it| lines(it, true)).for_each(|line| cx.out.note(&line));
-        cx.out.confirm(
-            args.confirmation,
-            &format!("Apply the file with {}?", counted(deletions.len(), "deletion")),
-        )?;
+    if confirm(cx, args.confirmation, &plan)? {
+        // While the question was open, the SASL session may have expired and the cluster may have changed.
+        let confirmed = plan.changes;
+        (client, plan) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
+        let is_confirmed = |change: &Change| confirmed.iter().any(|it| change.is_same_as(it));
+        if let Some(change) = plan.changes.iter().find(|it| it.needs_confirmation() && !is_confirmed(it)) {
+            let (kind, name) = change.subject();
+            return Err(AdminError::Other(format!(
+                "The {kind} {name} changed while the question was open. Nothing was changed; run the command again"
+            )));
+        }
     }
 
+    let dry_run = args.confirmation.dry_run;
     let (mut items, mut has_failed) = (Vec::new(), false);
     for change in &plan.changes {
         // The order of the changes protects data and access only if none is left out.
@@ -102,11 +121,13 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
             from: it.from.as_deref(),
             to: it.to.as_deref(),
             data_loss: it.data_loss,
+            warning: it.warning,
         });
         let fields = json::AppliedChange {
             action: change.action,
             kind,
             name: &name,
+            file: change.at.map(|at| sources.name(at)),
             line: change.at.map(|at| at.line),
             differences: differences.collect(),
         };
@@ -167,6 +188,12 @@ async fn connect_and_plan(
     manifest: &Manifest,
 ) -> Result<(AdminClient, Plan), ApplyError> {
     let client = AdminClient::connect(cx.env, settings).await?;
+    if let Some(wanted) = args.brokers {
+        let online = client.broker_ids().await?.len();
+        if online < wanted {
+            return Err(AdminError::Unreachable(format!("{online} of {wanted} brokers are online")).into());
+        }
+    }
     let planner = Planner {
         env: cx.env,
         client: &client,
@@ -187,7 +214,7 @@ fn lines(change: &Change, dry_run: bool) -> Vec<String> {
     };
     let (kind, name) = change.subject();
     let mut text = vec![format!("{} {kind} {name}", if dry_run { planned } else { done })];
-    for Difference { key, from, to, data_loss, .. } in &change.differences {
+    for Difference { key, from, to, data_loss, warning, .. } in &change.differences {
         let to = to.as_deref().unwrap_or("(not set)");
         text.push(if change.action == "create" {
             format!("  {key}: {to}")
@@ -195,6 +222,7 @@ fn lines(change: &Change, dry_run: bool) -> Vec<String> {
             format!("  {key}: {} -> {to}", from.as_deref().unwrap_or("(not set)"))
         });
         text.extend(data_loss.map(|loss| format!("    Can delete data: {loss}")));
+        text.extend(warning.map(|why| format!("    Warning: {why}")));
     }
     text
 }

@@ -63,6 +63,7 @@ pub(crate) struct AppliedChange<'a> {
     #[serde(rename = "type")]
     pub(crate) kind: &'a str,
     pub(crate) name: &'a str,
+    pub(crate) file: Option<&'a str>,
     pub(crate) line: Option<usize>,
     pub(crate) differences: Vec<AppliedDifference<'a>>,
 }
@@ -73,6 +74,7 @@ pub(crate) struct AppliedDifference<'a> {
     pub(crate) from: Option<&'a str>,
     pub(crate) to: Option<&'a str>,
     pub(crate) data_loss: Option<&'a str>,
+    pub(crate) warning: Option<&'a str>,
 }
 
 /// `acls list`, `add` and `remove`.

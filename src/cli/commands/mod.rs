@@ -10,6 +10,7 @@ pub(super) mod connection;
 pub(super) mod consume;
 mod conversion;
 pub(super) mod explain;
+pub(super) mod export;
 pub(super) mod feature_levels;
 pub(super) mod groups;
 mod interrupt;

@@ -4,8 +4,8 @@ use super::output::Confirmation;
 use super::report::cell;
 use super::{CommonArgs, Context, json, values};
 use crate::admin::items::item_error;
-use crate::admin::quotas::{self, QuotaEntity};
-use crate::admin::{AdminClient, AdminError};
+use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
+use crate::admin::{AdminClient, AdminError, doubts};
 use crate::telemetry::text::json_value;
 use crate::types::CollectBTree;
 
@@ -89,7 +89,7 @@ fn entity_name(entity: &QuotaEntity) -> String {
     entity
         .iter()
         .rev()
-        .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")))
+        .map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or(DEFAULT_ENTITY)))
         .collect::<Vec<_>>()
         .join(",")
 }
@@ -111,6 +111,9 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &QuotasArgs) -> Result<(
             });
         }
         Action::Set { entity, quotas, dry_run } => {
+            if let Some(warning) = doubts::quota_entity(&entity.entity()) {
+                cx.out.warn_once(&warning);
+            }
             let mut changes = Vec::new();
             for (key, value) in values::settings(cx.out, quotas)? {
                 changes.push((key.clone(), Some(quotas::parse_value(&key, &value)?)));

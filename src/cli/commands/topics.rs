@@ -14,7 +14,7 @@ use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::item_error;
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
-use crate::admin::{AdminClient, AdminError, KafkaError, text};
+use crate::admin::{AdminClient, AdminError, KafkaError, data_loss, text};
 use crate::config::internal_topics::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
@@ -344,21 +344,13 @@ fn loss_on_deletion(topic: &str) -> Option<&'static str> {
     })
 }
 
-/// DeleteTopics cannot only validate, so a dry run applies the controller's rule to the topic's configuration.
 async fn check_protection(cx: &Context<'_>, client: &AdminClient, name: &str) -> Result<(), KafkaError> {
-    const KEY: &str = "deletion.protection.enable";
     let described = configs::describe(client, ConfigKind::Topic, &[name.to_owned()]).await;
     let entries = described.map_err(item_error).and_then(|mut all| all.remove(0)).unwrap_or_else(|error| {
         cx.out.warn_once(&format!("Cannot check whether topic {name} is protected: {error}"));
         Vec::new()
     });
-    let Some(entry) = entries.iter().find(|it| it.key == KEY) else { return Ok(()) };
-    let is_enabled = entry.value.as_deref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    if is_enabled || (name == TRANSACTION_STATE && !entry.is_override) {
-        let why = format!("Topic '{name}' is protected. To delete it, first set {KEY}=false on the topic.");
-        return Err(KafkaError::new(ErrorCode::TopicDeletionDisabled, why));
-    }
-    Ok(())
+    data_loss::check_protection(name, &entries)
 }
 
 async fn delete_records(

@@ -2,7 +2,7 @@
 
 use super::output::Output;
 use crate::admin::items::Partition;
-use crate::admin::{AdminClient, AdminError, topics, units};
+use crate::admin::{AdminClient, AdminError, doubts, topics, units};
 use crate::types::{Ms, NodeId, TimeSpec, parse_duration};
 
 /// Splits `KEY=VALUE` arguments. The error omits what may be a password.
@@ -19,19 +19,10 @@ pub(in crate::cli) fn key_values(texts: &[String]) -> Result<Vec<(String, String
 
 /// Splits `KEY=VALUE` arguments, expands their units, and warns of values that are probably not meant as they are read.
 pub(super) fn settings(out: &Output, texts: &[String]) -> Result<Vec<(String, String)>, AdminError> {
-    const HOUR: Ms = 3_600_000;
     let mut settings = key_values(texts)?;
     for (key, value) in &mut settings {
-        if matches!(key.as_str(), "retention.ms" | "log.retention.ms")
-            && let Ok(ms @ 1..HOUR) = value.trim().parse::<Ms>()
-        {
-            let kept = crate::admin::text::duration(ms);
-            out.warn_once(&format!(
-                "{key}={ms} keeps records for only {kept}. A value can have a unit, as in 7d"
-            ));
-        }
-        if key.ends_with("_byte_rate") && units::may_group_thousands(value) {
-            out.warn_once(&format!("The dot in {key}={value} is a decimal point"));
+        if let Some(warning) = doubts::setting(key, value) {
+            out.warn_once(&warning);
         }
         *value = units::expand(key, value).map_err(AdminError::Usage)?;
     }

@@ -1,4 +1,4 @@
-//! Decides whether a change of a topic's setting, or of its default on the brokers, can delete records.
+//! Decides whether a change of a topic's setting, or of its default on the brokers, can delete records, and whether a topic is protected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,9 +7,10 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::configs::{self, ConfigChange, ConfigEntry, ConfigKind, ConfigOperation};
-use super::{AdminClient, units};
+use super::{AdminClient, KafkaError, units};
+use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::config::topic::{TOPIC_PROPERTIES, broker_synonyms, property};
-use crate::types::CollectBTree;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// A broker that is down must not hold up a change that frees disk space.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -67,6 +68,18 @@ impl<'a> LossCheck<'a> {
         }
         self.brokers.as_deref().unwrap_or_default()
     }
+}
+
+/// DeleteTopics cannot only validate, so a dry run applies the controller's rule to the topic's settings.
+pub fn check_protection(topic: &str, entries: &[ConfigEntry]) -> Result<(), KafkaError> {
+    const KEY: &str = "deletion.protection.enable";
+    let Some(entry) = entries.iter().find(|it| it.key == KEY) else { return Ok(()) };
+    let is_enabled = entry.value.as_deref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    if is_enabled || (topic == TRANSACTION_STATE && !entry.is_override) {
+        let why = format!("Topic '{topic}' is protected. To delete it, first set {KEY}=false on the topic.");
+        return Err(KafkaError::new(ErrorCode::TopicDeletionDisabled, why));
+    }
+    Ok(())
 }
 
 /// Returns no entries after a failure, so that every value counts as unknown.

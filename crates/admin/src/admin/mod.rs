@@ -15,6 +15,7 @@ pub mod configs;
 pub mod consumer;
 pub mod data_loss;
 pub mod deleted_topics;
+pub mod doubts;
 pub mod elections;
 mod error;
 pub mod explain;

@@ -10,6 +10,9 @@ use crate::schema::api::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use crate::schema::text;
 use crate::types::CollectBTree;
 
+/// Stands for the default entity of a type in output and in files.
+pub const DEFAULT_ENTITY: &str = "<default>";
+
 /// The name for each entity type (`user`, `client-id` or `ip`). The default entity of a type has no name.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 

@@ -1,20 +1,43 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+
+use serde_json::Value;
 
 use super::lockout::{Caller, plan_acls};
+use super::manifest::UserSpec;
 use super::plan::differences;
-use super::{ApplyError, Manifest, Plan, Secrets};
+use super::{ApplyError, Export, Manifest, Plan, Secrets, Sources, export, prune};
+use crate::admin::acls::{Acl, Pattern};
+use crate::admin::quotas::QuotaEntity;
 use crate::env::Env;
 
 fn parse(content: &[u8]) -> Result<Manifest, ApplyError> {
     let environment = BTreeMap::from([("BILLING_PASSWORD".to_owned(), "hunter2\n".to_owned())]);
-    let env = Env::os();
-    Manifest::parse(
-        content,
-        &Secrets { environment: &environment, disk: &*env.disk, directory: Path::new("") },
-    )
+    let (env, mut sources) = (Env::os(), Sources::default());
+    sources.add_text("test", content.to_vec());
+    Manifest::parse(&sources, &Secrets { environment: &environment, disk: &*env.disk })
+}
+
+fn password<'a>(manifest: &'a Manifest, user: &str) -> Option<&'a str> {
+    match &manifest.users.as_ref().unwrap()[user].1 {
+        UserSpec::Scram { password, .. } => password.as_deref(),
+        UserSpec::External => None,
+    }
+}
+
+fn acl(principal: &str, topic: &str) -> Acl {
+    Acl {
+        pattern: Pattern { resource_type: "TOPIC", name: topic.to_owned(), pattern_type: "LITERAL" },
+        principal: principal.to_owned(),
+        host: "*".to_owned(),
+        operation: "READ",
+        permission: "ALLOW",
+    }
+}
+
+fn entity(kind: &str, name: Option<&str>) -> QuotaEntity {
+    QuotaEntity::from([(kind.to_owned(), name.map(str::to_owned))])
 }
 
 fn error(text: &str) -> String {
@@ -26,8 +49,8 @@ fn error(text: &str) -> String {
 fn the_shipped_examples_are_valid() {
     let page = include_str!("../../../../../docs/reference/apply.md");
     let manifest = parse(page.split("```").nth(1).unwrap().trim_start_matches("yaml").as_bytes()).unwrap();
+    assert_eq!(password(&manifest, "billing"), Some("hunter2"));
     assert_eq!(manifest.topics.unwrap()["orders"].1.config["retention.ms"].1, "604800000");
-    assert_eq!(manifest.users.unwrap()["billing"].1.password, "hunter2");
     assert_eq!((manifest.acls.unwrap().len(), manifest.quotas.unwrap().len()), (3, 1));
     assert!(parse(include_bytes!("../../../../../docker/resources.yaml")).unwrap().topics.is_some());
 }
@@ -47,7 +70,7 @@ fn every_way_to_save_a_file_means_the_same() {
             text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
         for content in variants {
-            assert_eq!(parse(&content).unwrap().users.unwrap()["007"].1.password, "k\u{e4}se\u{1f511}");
+            assert_eq!(password(&parse(&content).unwrap(), "007"), Some("k\u{e4}se\u{1f511}"));
         }
     }
 }
@@ -83,6 +106,24 @@ fn errors_name_the_line_and_no_secret() {
         ("acls: [{principal: 'User:a', topic: 'a*', operations: Read}]", "1: This matches no topic"),
         ("acls:\n- topic: a\n  host:\n", "3: This key needs a value"),
         ("quotas: [{user: null, clientId: a, config: {}}]", "1: Expected a name"),
+        ("users: [{name: a, password: }]", "1: This entry needs exactly one"),
+        (
+            "users: [{name: a, authentication: tls, password: hunter2}]",
+            "1: A user that logs in by certificate",
+        ),
+        ("topics:\n- name: a\n  description:\n    partitions: 2", "4: Expected a single value"),
+        ("scope:\ntopics: []", "1: This key needs a value"),
+        ("scope:\n  topics:\n", "2: This key needs a value"),
+        ("scope: {topics: ['*-a']}", "1: Use a name, or a prefix"),
+        ("scope:\n  exclude:\n    topics: a, b", "3: No topic can have this name"),
+        ("scope: {topics: a-*}\ntopics: [{name: b}]", "2: b is outside the scope"),
+        ("scope: {exclude: {users: a}}\nquotas: [{user: a, config: {}}]", "2: a is excluded"),
+        ("apiVersion: kafka.strimzi.io/v1\nkind: KafkaTopik", "2: Unknown kind"),
+        ("apiVersion: platform.confluent.io/v1beta1\nkind: KafkaTopic", "1: Only an apiVersion"),
+        (
+            "apiVersion: kafka.strimzi.io/v1\nkind: KafkaTopic\nmetadata: {name: a}\nspec: {replica: 1}",
+            "4: Unknown key",
+        ),
     ] {
         let found = error(text);
         assert!(found.starts_with(expected) && !found.contains("hunter2"), "{text}: {found}");
@@ -111,6 +152,11 @@ fn settings_are_compared_by_value_and_removed_only_by_pruning() {
         ("preallocate", "true"),
         ("retention.ms", "1"),
         ("cleanup.policy", "compact"),
+        ("deletion.protection.enable", "true"),
+        ("deletion.grace.ms", "1"),
+        ("min.insync.replicas", "2"),
+        ("confluent.value.schema.validation", "true"),
+        ("unclean.leader.election.enable", "true"),
         ("leader.replication.throttled.replicas", "*"),
     ];
     let current = BTreeMap::from(current.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -118,7 +164,7 @@ fn settings_are_compared_by_value_and_removed_only_by_pruning() {
         differences(&topics["a"].1.config, &current, prune).into_iter().map(|it| it.key).collect()
     };
     assert!(keys(false).is_empty());
-    assert_eq!(keys(true), ["retention.ms"]);
+    assert_eq!(keys(true), ["retention.ms", "unclean.leader.election.enable"]);
 }
 
 /// Prunes ACLs for Alter on the cluster, each written as `PERMISSION USER`. Returns `None` if the plan is rejected.
@@ -134,7 +180,7 @@ fn pruned(caller: Caller<'_>, existing: &[&str], wanted: &[&str]) -> Option<Vec<
     };
     let existing: BTreeSet<_> = acls(existing).into_keys().collect();
     let mut plan = Plan::default();
-    plan_acls(&mut plan, &acls(wanted), &existing, caller, true).ok()?;
+    plan_acls(&mut plan, &acls(wanted), &existing, caller, &|_| true).ok()?;
     Some(
         plan.changes
             .iter()
@@ -164,4 +210,139 @@ fn a_deny_stays_while_an_allow_that_it_limits_is_kept() {
     let me = Caller::Principal("User:me");
     assert!(pruned(me, &["allow *", "deny a"], &[]).unwrap().is_empty());
     assert_eq!(pruned(me, &["allow me", "deny a"], &[]).unwrap(), ["delete User:a"]);
+}
+
+#[test]
+fn a_deny_stays_while_the_file_has_an_allow_that_it_limits() {
+    assert!(pruned(Caller::SuperUser, &["allow *", "deny a"], &["allow *"]).unwrap().is_empty());
+}
+
+#[test]
+fn every_internal_topic_of_streams_is_known() {
+    for end in [
+        "totals-changelog",
+        "totals-repartition",
+        "KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000006-topic",
+        "KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic",
+        "enrich-subscription-registration-topic",
+        "enrich-subscription-response-topic",
+    ] {
+        assert!(prune::is_streams_topic(&format!("shop-{end}")), "{end}");
+    }
+    assert!(!prune::is_streams_topic("shop-7-topic"));
+}
+
+#[test]
+fn a_scope_limits_what_is_owned() {
+    let sections = "topics: []\nusers: []\nacls: []\nquotas: []\n";
+    let text = format!(
+        "{sections}scope: {{topics: [a-*, b], users: a-*, exclude: {{topics: a-old*, users: a-ops}}}}"
+    );
+    let scope = parse(text.as_bytes()).unwrap().scope;
+    assert_eq!(["a-1", "b", "b2", "a-old-1"].map(|it| scope.owns_topic(it)), [true, true, false, false]);
+    assert_eq!(["a-1", "b", "a-ops"].map(|it| scope.owns_user(it)), [true, false, false]);
+    let acls = [acl("User:a-1", "c"), acl("User:c", "a-1"), acl("User:a-1", "a-old"), acl("User:*", "b")];
+    assert_eq!(acls.map(|it| scope.owns_acl(&it)), [true, false, false, false]);
+    let quotas = [entity("user", Some("a-1")), entity("user", None), entity("client-id", Some("a-1"))];
+    assert_eq!(quotas.map(|it| scope.owns_quota(&it)), [true, false, false]);
+
+    let scope = parse(format!("{sections}scope: {{exclude: {{topics: b}}}}").as_bytes()).unwrap().scope;
+    assert!(scope.owns_topic("a") && !scope.owns_topic("b") && scope.owns_quota(&entity("ip", None)));
+}
+
+const RESOURCES: &str = "
+apiVersion: v1
+kind: List
+items:
+- apiVersion: kafka.strimzi.io/v1beta2
+  kind: KafkaTopic
+  metadata: {name: orders, uid: 7}
+  spec: {topicName: Orders_V1, partitions: 3, replicas: 2, config: {retention.ms: 7200000}}
+  status: {topicName: Orders_V1}
+- apiVersion: kafka.strimzi.io/v1beta2
+  kind: KafkaTopic
+  metadata: {name: foreign, annotations: {strimzi.io/managed: 'false'}}
+- {apiVersion: v1, kind: Secret, metadata: {name: generated}, data: {password: aHVudGVyMg==}}
+- {apiVersion: v1, kind: Secret, metadata: {name: own}, stringData: {word: hunter3}}
+- {apiVersion: kafka.strimzi.io/v1, kind: Kafka}
+---
+apiVersion: kafka.strimzi.io/v1
+kind: KafkaUser
+metadata: {name: shop}
+spec:
+  authentication: {type: tls}
+  authorization:
+    type: simple
+    acls:
+    - {resource: {type: topic, name: a}, operation: Read}
+    - {resource: {type: group, name: a, patternType: prefix}, operations: [Read, Write], type: deny}
+  quotas: {producerByteRate: 1024}
+---
+{apiVersion: kafka.strimzi.io/v1, kind: KafkaUser, metadata: {name: generated}, spec: {authentication: {type: scram-sha-512}}}
+---
+apiVersion: kafka.strimzi.io/v1
+kind: KafkaUser
+metadata: {name: stated}
+spec:
+  authentication: {type: scram-sha-512, password: {valueFrom: {secretKeyRef: {name: own, key: word}}}}
+";
+
+#[test]
+fn strimzi_resources_describe_only_themselves() {
+    let manifest = parse(RESOURCES.as_bytes()).unwrap();
+    let passwords = ["CN=shop", "generated", "stated"].map(|it| password(&manifest, it));
+    assert_eq!(passwords, [None, Some("hunter2"), Some("hunter3")]);
+    let Manifest { topics, acls, quotas, scope, warnings, .. } = manifest;
+    let (topics, acls) = (topics.unwrap(), acls.unwrap());
+    assert_eq!((topics.len(), topics["Orders_V1"].1.replication_factor.unwrap().1), (1, 2));
+    assert!(acls.contains_key(&acl("User:CN=shop", "a")));
+    assert_eq!(
+        acls.keys().filter(|it| (it.permission, it.pattern.pattern_type) == ("DENY", "PREFIXED")).count(),
+        2
+    );
+    assert_eq!(quotas.unwrap()[&entity("user", Some("CN=shop"))].1["producer_byte_rate"].1, 1024.0);
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    assert!(scope.owns_acl(&acl("User:stated", "b")) && !scope.owns_acl(&acl("User:other", "a")));
+    assert!(!scope.owns_topic("other") && !scope.owns_user("other"));
+
+    let scope = parse(format!("scope: {{topics: '*'}}\n---{RESOURCES}").as_bytes()).unwrap().scope;
+    assert!(scope.owns_topic("other") && !scope.owns_topic("foreign"));
+}
+
+#[test]
+fn an_export_keeps_every_name() {
+    let names = [
+        "0123",
+        "2024.10",
+        "no",
+        "null",
+        "~",
+        "<default>",
+        "a*",
+        " a",
+        "a: \"b\\\n#",
+        "k\u{e4}\u{1f511}\u{feff}",
+    ];
+    let mut acls = BTreeSet::from(names.map(|it| acl(&format!("User:{it}"), it)));
+    acls.insert(Acl {
+        host: "app.example".to_owned(),
+        operation: "CLUSTER_ACTION",
+        permission: "DENY",
+        ..acl("User:", "a")
+    });
+    let mut entities = BTreeSet::from(names.map(|it| entity("user", Some(it))));
+    entities.extend([entity("user", None), entity("client-id", Some(""))]);
+    let values = BTreeMap::from([("request_percentage".to_owned(), 0.125)]);
+    let mut export = Export::default();
+    export.sections.insert("acls".to_owned(), export::acl_entries(&acls).unwrap().into());
+    export
+        .sections
+        .insert("quotas".to_owned(), entities.iter().map(|it| export::quota(it, &values).unwrap()).collect());
+    let yaml = export.to_yaml();
+    assert!(yaml.is_ascii() && yaml.contains("user: \"no\"") && yaml.contains("user: \"0123\""), "{yaml}");
+    for text in [yaml, Value::Object(export.sections).to_string()] {
+        let manifest = parse(text.as_bytes()).unwrap();
+        assert!(manifest.acls.unwrap().keys().eq(&acls), "{text}");
+        assert!(manifest.quotas.unwrap().keys().eq(&entities), "{text}");
+    }
 }

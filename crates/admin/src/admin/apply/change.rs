@@ -1,11 +1,10 @@
 //! One change to the cluster: how it is shown, validated and carried out.
 
-use super::manifest::DEFAULT_ENTITY;
 use super::{ApplyError, Position};
 use crate::admin::acls::{self, Acl, Pattern};
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
 use crate::admin::items::only;
-use crate::admin::quotas::{self, QuotaEntity};
+use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::topics::{self, NewTopic};
 use crate::admin::users::{self, ScramMechanism};
 use crate::admin::{AdminClient, AdminError};
@@ -21,16 +20,28 @@ pub struct Change {
 }
 
 /// A value that differs. `None` means that it is not set.
+#[derive(PartialEq, Eq)]
 pub struct Difference {
     pub key: String,
     pub from: Option<String>,
     pub to: Option<String>,
     /// The consequence, if the new value can delete records of an existing topic.
     pub data_loss: Option<&'static str>,
+    /// Another consequence that needs a confirmation.
+    pub warning: Option<&'static str>,
     pub(super) at: Option<Position>,
 }
 
 impl Difference {
+    pub(super) fn new(
+        key: &str,
+        from: Option<String>,
+        to: Option<String>,
+        at: Option<Position>,
+    ) -> Difference {
+        Difference { key: key.to_owned(), from, to, data_loss: None, warning: None, at }
+    }
+
     pub(super) fn config_change(&self) -> ConfigChange {
         let operation = if self.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete };
         ConfigChange { key: self.key.clone(), operation, value: self.to.clone() }
@@ -42,7 +53,10 @@ pub(super) enum Request {
     AddPartitions(String, i32),
     /// The settings are the change's differences.
     AlterTopic(String),
-    DeleteTopic(String),
+    DeleteTopic {
+        name: String,
+        id: String,
+    },
     SetCredential {
         user: String,
         mechanism: ScramMechanism,
@@ -65,7 +79,7 @@ impl Change {
             Request::CreateTopic(name, _)
             | Request::AddPartitions(name, _)
             | Request::AlterTopic(name)
-            | Request::DeleteTopic(name) => ("topic", name.clone()),
+            | Request::DeleteTopic { name, .. } => ("topic", name.clone()),
             Request::SetCredential { user, mechanism, .. }
             | Request::DeleteCredential { user, mechanism } => {
                 ("user", format!("{user} ({})", mechanism.name()))
@@ -81,7 +95,24 @@ impl Change {
         }
     }
 
-    /// True if the change needs a confirmation.
+    pub fn needs_confirmation(&self) -> bool {
+        self.deletes() || self.differences.iter().any(|it| it.warning.is_some())
+    }
+
+    /// True if a confirmation of `other` covers this change. A topic that was recreated is another topic.
+    pub fn is_same_as(&self, other: &Change) -> bool {
+        if let (Request::DeleteTopic { id, .. }, Request::DeleteTopic { id: other_id, .. }) =
+            (&self.request, &other.request)
+            && id != other_id
+        {
+            return false;
+        }
+        self.action == other.action
+            && self.subject() == other.subject()
+            && self.differences == other.differences
+    }
+
+    /// True if the change deletes its subject, a setting or records.
     pub fn deletes(&self) -> bool {
         self.is_destructive() || self.differences.iter().any(|it| it.to.is_none())
     }
@@ -121,7 +152,7 @@ impl Change {
             Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,
             // The remaining requests have no validate-only form.
             _ if validate_only => Ok(()),
-            Request::DeleteTopic(name) => topics::delete(client, name).await,
+            Request::DeleteTopic { name, .. } => topics::delete(client, name).await,
             Request::SetCredential { user, mechanism, iterations, password } => {
                 users::set(client, env, user, *mechanism, *iterations, password).await
             }

@@ -69,12 +69,22 @@ impl Node {
     }
 }
 
-/// The documents of a file, without the empty ones.
-pub(super) fn parse(content: &[u8]) -> Result<Vec<Node>, ApplyError> {
+/// The documents of a file, without the empty ones. `expanded_bytes` adds up the size of all files of a run.
+pub(super) fn parse(
+    file: usize,
+    content: &[u8],
+    expanded_bytes: &mut usize,
+) -> Result<Vec<Node>, ApplyError> {
     let text = crate::config::encoding::decode(content).replace("\r\n", "\n").replace('\r', "\n");
     let text = join_surrogates(text);
-    let mut reader = Reader { parser: Parser::new_from_str(&text), anchors: BTreeMap::new(), bytes: 0 };
+    let mut reader = Reader {
+        file,
+        parser: Parser::new_from_str(&text),
+        anchors: BTreeMap::new(),
+        bytes: *expanded_bytes,
+    };
     let mut documents = reader.nodes(0)?;
+    *expanded_bytes = reader.bytes;
     documents.retain(|it| !it.is_null());
     Ok(documents)
 }
@@ -93,11 +103,12 @@ fn join_surrogates(text: String) -> String {
     joined.into_owned()
 }
 
-fn position(marker: &Marker) -> Position {
-    Position { line: marker.line(), column: marker.col() + 1 }
+fn position(file: usize, marker: &Marker) -> Position {
+    Position { file, line: marker.line(), column: marker.col() + 1 }
 }
 
 struct Reader<'a> {
+    file: usize,
     parser: Parser<'a, StrInput<'a>>,
     /// Each anchored node that is complete, with its expanded size.
     anchors: BTreeMap<usize, (Node, usize)>,
@@ -115,9 +126,9 @@ impl Reader<'_> {
                 let why = error.info().split(": `").next().unwrap_or_default();
                 let advice =
                     if why.contains("anchor") { ". Quote a value that starts with * or &" } else { "" };
-                position(error.marker()).error(format!("Invalid YAML or JSON: {why}{advice}"))
+                position(self.file, error.marker()).error(format!("Invalid YAML or JSON: {why}{advice}"))
             })?;
-            let (at, bytes_before) = (position(&span.start), self.bytes);
+            let (at, bytes_before) = (position(self.file, &span.start), self.bytes);
             self.count(at, depth, 0)?;
             let (value, anchor, tag) = match event {
                 Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
@@ -172,7 +183,7 @@ impl Reader<'_> {
             return Err(at.error(format!("The file is nested more than {DEPTH_MAX} levels deep")));
         }
         if self.bytes > EXPANDED_BYTES_MAX {
-            return Err(at.error(format!("The file expands to more than {} MiB", EXPANDED_BYTES_MAX >> 20)));
+            return Err(at.error(format!("The input expands to more than {} MiB", EXPANDED_BYTES_MAX >> 20)));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::change::{Request, acl_name};
 use super::{ApplyError, Plan, Position};
 use crate::admin::AdminError;
-use crate::admin::acls::Acl;
+use crate::admin::acls::{Acl, Pattern};
 
 /// The principal that runs the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(super) fn plan_acls(
     wanted: &BTreeMap<Acl, Position>,
     existing: &BTreeSet<Acl>,
     caller: Caller<'_>,
-    prune: bool,
+    is_prunable: &dyn Fn(&Acl) -> bool,
 ) -> Result<(), ApplyError> {
     let is_admitted = caller == Caller::SuperUser || wanted.keys().any(|acl| caller.is_admitted_by(acl));
     // Without an ACL on the cluster, the caller's access comes from allow.everyone.if.no.acl.found.
@@ -77,9 +77,10 @@ pub(super) fn plan_acls(
         }
         plan.add("create", Some(*at), Request::CreateAcl(acl.clone()), Vec::new());
     }
-    let mut omitted: Vec<_> = existing.iter().filter(|acl| prune && !wanted.contains_key(*acl)).collect();
+    let (mut omitted, mut kept): (Vec<&Acl>, Vec<&Acl>) =
+        existing.iter().filter(|acl| !wanted.contains_key(*acl)).partition(|acl| is_prunable(acl));
+    kept.extend(wanted.keys());
     omitted.sort_by_key(|acl| acl.permission == "DENY");
-    let mut kept: Vec<&Acl> = Vec::new();
     for acl in omitted {
         let is_needed = !is_admitted && allows_alter(acl) && caller.may_match(acl);
         if is_needed && caller == Caller::Unknown {
@@ -95,8 +96,8 @@ pub(super) fn plan_acls(
             "it applies to this command"
         } else if admits_node(acl) && !wanted.keys().any(replaces) {
             "nodes may need it. If none does, use `ottla acls remove`"
-        } else if kept.iter().any(|allow| may_limit(acl, allow)) {
-            "it limits an ACL that is kept"
+        } else if acl.permission == "DENY" && kept.iter().any(|allow| may_limit(acl, allow)) {
+            "it limits an ACL that stays. To lift it, use `ottla acls remove`"
         } else {
             plan.add("delete", None, Request::DeleteAcl(acl.clone()), Vec::new());
             continue;
@@ -111,5 +112,13 @@ pub(super) fn plan_acls(
 fn may_limit(deny: &Acl, allow: &Acl) -> bool {
     (deny.permission, allow.permission) == ("DENY", "ALLOW")
         && deny.pattern.resource_type == allow.pattern.resource_type
+        && (covers(&deny.pattern, &allow.pattern.name) || covers(&allow.pattern, &deny.pattern.name))
         && (deny.principal == allow.principal || deny.principal == "User:*" || allow.principal == "User:*")
+}
+
+fn covers(pattern: &Pattern, name: &str) -> bool {
+    match pattern.pattern_type {
+        "PREFIXED" => name.starts_with(&pattern.name),
+        _ => pattern.name == "*" || pattern.name == name,
+    }
 }

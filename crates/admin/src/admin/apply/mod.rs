@@ -1,23 +1,33 @@
-//! Reconciles topics, users, ACLs and quotas with a file.
+//! Reconciles topics, users, ACLs and quotas with files, and exports them as such a file.
 //!
-//! `document` parses the text, `manifest` reads the desired state from it, and `plan` compares that with the cluster and validates the
-//! resulting changes. Only [`Change::execute`] alters the cluster.
+//! `sources` finds the files, `document` parses their text, and `manifest` and `strimzi` read the desired state from it. `plan` compares
+//! that with the cluster and validates the resulting changes; `scope`, `prune` and `lockout` limit what it deletes. Only
+//! [`Change::execute`] alters the cluster.
 
 mod change;
 mod document;
+mod export;
+mod fields;
 mod lockout;
 mod manifest;
 mod plan;
+mod prune;
+mod scope;
+mod sources;
+mod strimzi;
 
 pub use change::{Change, Difference};
+pub use export::Export;
 pub use manifest::{Manifest, Secrets};
 pub use plan::{Plan, Planner};
+pub use sources::{FILE_BYTES_MAX, Sources};
 
 use super::AdminError;
 
-/// A place in the file. Both numbers start at 1.
-#[derive(Clone, Copy, Debug)]
+/// A place in one of the [`Sources`]. Lines and columns start at 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
+    file: usize,
     pub line: usize,
     pub column: usize,
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use super::change::Request;
 use super::lockout::{self, Caller};
 use super::manifest::{Section, TopicSpec, UserSpec};
-use super::{ApplyError, Change, Difference, Manifest, Position};
+use super::scope::{NameKind, Scope};
+use super::{ApplyError, Change, Difference, Manifest, Position, prune};
 use crate::admin::acls::{self, Acl};
-use crate::admin::configs::{self, ConfigKind};
+use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::data_loss::LossCheck;
 use crate::admin::explain::AccessQuestion;
 use crate::admin::items::has_code;
@@ -18,16 +19,21 @@ use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError, Target};
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Env;
 use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
-use crate::schema::api::DescribeClusterRequest;
-use crate::security::acl::Operation;
+use crate::schema::messages::explain_access::ExplainAccessRequest;
+use crate::security::acl::{Operation, Resource, ResourceType};
 use crate::security::sasl::jaas;
 use crate::types::{CollectBTree, ErrorCode};
+
+const KEYS_MOVE: &str = "The topic is compacted, and keys will map to other partitions. Their older records stay behind, where no \
+                         later record or tombstone replaces them.";
 
 #[derive(Default)]
 pub struct Plan {
     pub changes: Vec<Change>,
     /// What is kept although the file omits it.
     pub notes: Vec<String>,
+    /// What could not be checked or done.
+    pub warnings: Vec<String>,
 }
 
 impl Plan {
@@ -55,17 +61,18 @@ impl Planner<'_> {
     /// Changes nothing. Only the sections of the manifest are described, so the caller needs no permission for the others.
     pub async fn plan(&self, manifest: &Manifest) -> Result<Plan, ApplyError> {
         let (mut plan, login) = (Plan::default(), self.settings.username(self.env)?);
+        let scope = &manifest.scope;
         if let Some(wanted) = &manifest.topics {
-            self.topics(&mut plan, wanted).await?;
+            self.topics(&mut plan, wanted, scope).await?;
         }
-        if let Some(wanted) = &manifest.quotas {
-            self.quotas(&mut plan, wanted).await?;
+        if let Some(wanted) = manifest.quotas.as_ref().filter(|it| self.prune || !it.is_empty()) {
+            self.quotas(&mut plan, wanted, scope).await?;
         }
         if let Some(wanted) = &manifest.users {
-            self.users(&mut plan, wanted, login.as_deref()).await?;
+            self.users(&mut plan, wanted, scope, login.as_deref()).await?;
         }
         if let Some(wanted) = &manifest.acls {
-            self.acls(&mut plan, wanted, login.as_deref()).await?;
+            self.acls(&mut plan, wanted, scope, login.as_deref()).await?;
         }
         // A failure must come before any deletion if it can. After its own password has changed, the client cannot reconnect.
         plan.changes.sort_by_key(|change| match &change.request {
@@ -79,22 +86,34 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    async fn topics(&self, plan: &mut Plan, wanted: &Section<String, TopicSpec>) -> Result<(), ApplyError> {
+    async fn topics(
+        &self,
+        plan: &mut Plan,
+        wanted: &Section<String, TopicSpec>,
+        scope: &Scope,
+    ) -> Result<(), ApplyError> {
         let all = topics::describe(self.client, None).await?;
-        let (listed, omitted): (Vec<Topic>, Vec<Topic>) =
+        let (listed, mut omitted): (Vec<Topic>, Vec<Topic>) =
             all.into_iter().partition(|it| wanted.contains_key(&it.name));
         let names: Vec<String> = listed.iter().map(|it| it.name.clone()).collect();
         let described = configs::describe(self.client, ConfigKind::Topic, &names).await?;
         let mut check = LossCheck::new(self.client);
         for (topic, entries) in listed.iter().zip(described) {
             let (at, spec) = &wanted[&topic.name];
-            self.partitions(plan, topic, spec).await?;
             let entries =
                 entries.map_err(|error| ApplyError { at: Some(*at), cause: AdminError::Kafka(error) })?;
-            let overrides = entries.iter().filter(|it| it.is_override);
+            self.partitions(plan, topic, spec, &entries).await?;
+            // The value of a secret is unknown, so an export lacks it and pruning must not remove it.
+            let overrides = entries.iter().filter(|it| it.is_override && !it.is_sensitive);
             let current: BTreeMap<String, String> =
                 overrides.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect_btree();
             let mut changed = differences(&spec.config, &current, self.prune);
+            for (key, value) in current.iter().filter(|(key, value)| prune::is_guard(key, value)) {
+                if self.prune && !spec.config.contains_key(key) {
+                    let why = "it guards the topic. To change it, set it in the file";
+                    plan.notes.push(format!("Keeping {key}={value} of topic {}: {why}", topic.name));
+                }
+            }
             let changes: Vec<_> = changed.iter().map(Difference::config_change).collect();
             let losses = check.topic(&entries, &changes).await;
             for difference in &mut changed {
@@ -120,32 +139,19 @@ impl Planner<'_> {
             let shown = differences(&values, &BTreeMap::new(), false);
             plan.add("create", Some(*at), Request::CreateTopic(name.clone(), new), shown);
         }
-        for topic in omitted.into_iter().filter(|it| self.prune && !is_internal(it)) {
-            if self.may_belong_to_connect(&topic.name).await? {
-                let why = "it may hold Kafka Connect's state. If it does not, use `ottla topics delete`";
-                plan.notes.push(format!("Keeping topic {}: {why}", topic.name));
-            } else {
-                plan.add("delete", None, Request::DeleteTopic(topic.name), Vec::new());
-            }
-        }
-        Ok(())
-    }
-
-    /// Connect's topics have no fixed names, but they are always compacted.
-    async fn may_belong_to_connect(&self, topic: &str) -> Result<bool, AdminError> {
-        let is_typical = topic.to_ascii_lowercase().split(['-', '_', '.']).any(|word| {
-            matches!(
-                word,
-                "connect" | "config" | "configs" | "offset" | "offsets" | "status" | "statuses" | "internal"
-            )
-        });
-        Ok(is_typical && self.may_have_setting(ConfigKind::Topic, topic, "cleanup.policy", "compact").await?)
+        omitted.retain(|it| self.prune && scope.owns_topic(&it.name) && !prune::is_internal(it));
+        Ok(prune::plan_deletions(self.client, plan, omitted).await?)
     }
 
     /// Brokers do not reveal the user that they log in as, so every user with their mechanism and permission counts.
-    async fn may_be_node(&self, principal: &str, mechanism: ScramMechanism) -> Result<bool, AdminError> {
+    async fn may_be_node(
+        &self,
+        principal: &str,
+        mechanism: ScramMechanism,
+        is_hidden: bool,
+    ) -> Result<bool, AdminError> {
         let question = AccessQuestion::parse(principal, "ClusterAction", "cluster", None)?;
-        if !question.is_allowed(self.client).await? {
+        if !is_hidden && !question.is_allowed(self.client).await? {
             // The question does not match an ACL that is limited to the nodes' hosts.
             let existing = acls::list(self.client, &[]).await?;
             if !existing.iter().any(|acl| lockout::admits_node(acl) && acl.principal == principal) {
@@ -153,28 +159,43 @@ impl Planner<'_> {
             }
         }
         for broker in self.client.broker_ids().await? {
-            let id = broker.to_string();
-            if self.may_have_setting(ConfigKind::Broker, &id, "sasl.mechanism.", mechanism.name()).await? {
+            let mut described =
+                configs::describe(self.client, ConfigKind::Broker, &[broker.to_string()]).await?;
+            let Some(Ok(entries)) = described.pop() else { return Ok(true) };
+            let is_used = |it: &ConfigEntry| {
+                it.key.starts_with("sasl.mechanism.")
+                    && it
+                        .value
+                        .as_deref()
+                        .is_some_and(|value| value.trim().eq_ignore_ascii_case(mechanism.name()))
+            };
+            if entries.iter().any(is_used) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// True if a key that starts with `prefix` has `value`, or if the settings cannot be described.
-    async fn may_have_setting(
-        &self,
-        kind: ConfigKind,
-        name: &str,
-        prefix: &str,
-        value: &str,
-    ) -> Result<bool, AdminError> {
-        let mut described = configs::describe(self.client, kind, &[name.to_owned()]).await?;
-        let Some(Ok(entries)) = described.pop() else { return Ok(true) };
-        Ok(entries.iter().any(|it| it.key.starts_with(prefix) && it.value.as_deref() == Some(value)))
+    /// True if access decisions are incomplete. Apache Kafka does not reveal `super.users`, so there any user may be allowed anything.
+    async fn hides_super_users(&self) -> bool {
+        let request = ExplainAccessRequest {
+            principal: "User:ANONYMOUS".to_owned(),
+            host: "0.0.0.0".to_owned(),
+            operation: Operation::Describe as i8,
+            resource_type: ResourceType::Cluster as i8,
+            resource_name: Resource::Cluster.name().to_owned(),
+        };
+        self.client.call_private(Target::Any, &request).await.is_err()
+            && !has_code(&acls::list(self.client, &[]).await, ErrorCode::SecurityDisabled)
     }
 
-    async fn partitions(&self, plan: &mut Plan, topic: &Topic, spec: &TopicSpec) -> Result<(), ApplyError> {
+    async fn partitions(
+        &self,
+        plan: &mut Plan,
+        topic: &Topic,
+        spec: &TopicSpec,
+        entries: &[ConfigEntry],
+    ) -> Result<(), ApplyError> {
         if let Some(error) = &topic.error {
             return Err(AdminError::Kafka(error.clone()).into());
         }
@@ -198,7 +219,11 @@ impl Planner<'_> {
             );
         }
         let (from, to) = (Some(count.to_string()), Some(wanted.to_string()));
-        let difference = Difference { key: "partitions".to_owned(), from, to, data_loss: None, at: Some(at) };
+        let is_compacted = configs::value(entries, "cleanup.policy").is_some_and(|it| it.contains("compact"));
+        let difference = Difference {
+            warning: is_compacted.then_some(KEYS_MOVE),
+            ..Difference::new("partitions", from, to, Some(at))
+        };
         plan.add("update", Some(at), Request::AddPartitions(name.clone(), wanted), vec![difference]);
         Ok(())
     }
@@ -207,10 +232,14 @@ impl Planner<'_> {
         &self,
         plan: &mut Plan,
         wanted: &Section<QuotaEntity, Section<String, f64>>,
+        scope: &Scope,
     ) -> Result<(), ApplyError> {
         let existing = quotas::list(self.client, &QuotaEntity::new(), &[], false).await?;
         let (no_values, no_current) = (BTreeMap::new(), BTreeMap::new());
-        for entity in wanted.keys().chain(existing.keys().filter(|it| !wanted.contains_key(*it))) {
+        for entity in wanted
+            .keys()
+            .chain(existing.keys().filter(|it| !wanted.contains_key(*it) && scope.owns_quota(it)))
+        {
             let (action, at, values) = match wanted.get(entity) {
                 Some((at, values)) if existing.contains_key(entity) => ("update", Some(*at), values),
                 Some((at, values)) => ("create", Some(*at), values),
@@ -232,6 +261,7 @@ impl Planner<'_> {
         &self,
         plan: &mut Plan,
         wanted: &Section<String, UserSpec>,
+        scope: &Scope,
         login: Option<&str>,
     ) -> Result<(), ApplyError> {
         let listed = users::list(self.client, &[]).await?;
@@ -240,8 +270,9 @@ impl Planner<'_> {
             .map(|it| (it.name, it.credentials.into_iter().collect_btree()))
             .collect_btree();
         for (user, (at, spec)) in wanted {
+            let UserSpec::Scram { mechanisms, password } = spec else { continue };
             let credentials = remaining.entry(user.clone()).or_default();
-            let mut mechanisms = spec.mechanisms.clone();
+            let mut mechanisms = mechanisms.clone();
             if mechanisms.is_empty() {
                 mechanisms.extend(credentials.keys().copied());
             }
@@ -250,21 +281,34 @@ impl Planner<'_> {
             }
             for mechanism in mechanisms {
                 let current = credentials.remove(&mechanism);
-                if current.is_some() && self.logs_in(user, mechanism, &spec.password).await {
+                let Some(password) = password else {
+                    if current.is_none() {
+                        let why = "the files have no password for it. Set one with `ottla users set`";
+                        plan.warnings
+                            .push(format!("User {user} cannot log in with {}: {why}", mechanism.name()));
+                        // Its other credentials may be the only ones that work.
+                        credentials.clear();
+                        break;
+                    }
+                    continue;
+                };
+                if current.is_some() && self.logs_in(user, mechanism, password).await {
                     continue;
                 }
                 let request = Request::SetCredential {
                     user: user.clone(),
                     mechanism,
                     iterations: current.unwrap_or(DEFAULT_ITERATIONS),
-                    password: spec.password.clone(),
+                    password: password.clone(),
                 };
                 plan.add(if current.is_some() { "set" } else { "create" }, Some(*at), request, Vec::new());
             }
         }
-        for (user, credentials) in
-            remaining.iter().filter(|(user, _)| self.prune || wanted.contains_key(*user))
-        {
+        remaining.retain(|user, credentials| {
+            !credentials.is_empty() && (wanted.contains_key(user) || (self.prune && scope.owns_user(user)))
+        });
+        let is_hidden = self.prune && !remaining.is_empty() && self.hides_super_users().await;
+        for (user, credentials) in &remaining {
             let principal = format!("User:{user}");
             for &mechanism in credentials.keys() {
                 let why = if !self.prune {
@@ -273,8 +317,10 @@ impl Planner<'_> {
                     "this command runs as that user"
                 } else if self.is_super_user(&principal).await? {
                     "it is a super user"
-                } else if self.may_be_node(&principal, mechanism).await? {
+                } else if self.may_be_node(&principal, mechanism, is_hidden).await? {
                     "nodes may log in as that user. If none does, use `ottla users delete`"
+                } else if is_hidden && !scope.includes(NameKind::User, user) {
+                    "this cluster does not reveal its super users. If it is none, add it to scope.users"
                 } else {
                     plan.add(
                         "delete",
@@ -309,6 +355,7 @@ impl Planner<'_> {
         &self,
         plan: &mut Plan,
         wanted: &BTreeMap<Acl, Position>,
+        scope: &Scope,
         login: Option<&str>,
     ) -> Result<(), ApplyError> {
         let existing = acls::list(self.client, &[]).await;
@@ -316,7 +363,7 @@ impl Planner<'_> {
         if is_disabled && wanted.is_empty() {
             return Ok(());
         }
-        let at = wanted.values().copied().min_by_key(|at| at.line).filter(|_| is_disabled);
+        let at = wanted.values().copied().min().filter(|_| is_disabled);
         let existing = existing.map_err(|cause| ApplyError { at, cause })?;
         let user = if matches!(self.settings.protocol()?, SecurityProtocol::Plaintext) {
             Some("ANONYMOUS")
@@ -332,7 +379,7 @@ impl Planner<'_> {
                 Caller::Principal(principal)
             };
         }
-        lockout::plan_acls(plan, wanted, &existing, caller, self.prune)
+        lockout::plan_acls(plan, wanted, &existing, caller, &|acl| self.prune && scope.owns_acl(acl))
     }
 
     async fn is_super_user(&self, principal: &str) -> Result<bool, AdminError> {
@@ -344,11 +391,7 @@ impl Planner<'_> {
         if !plan.changes.iter().any(|it| matches!(it.subject().0, "user" | "acl")) {
             return Ok(());
         }
-        let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-        let response = self.client.call(Target::Any, 0..=2, &request).await?;
-        KafkaError::check(response.error_code, response.error_message.as_deref())
-            .map_err(AdminError::Kafka)?;
-        if response.cluster_authorized_operations & (1 << (Operation::Alter as i32)) == 0 {
+        if prune::cluster_operations(self.client).await? & (1 << (Operation::Alter as i32)) == 0 {
             let why = "Changing users or ACLs needs Alter on the cluster";
             return Err(AdminError::Kafka(KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why)).into());
         }
@@ -371,15 +414,6 @@ impl Planner<'_> {
     }
 }
 
-/// Includes the topics that schema registries and Kafka Streams create for themselves.
-fn is_internal(topic: &Topic) -> bool {
-    let name = &topic.name;
-    topic.is_internal
-        || name.starts_with('_')
-        || name.ends_with("-changelog")
-        || name.ends_with("-repartition")
-}
-
 pub(super) fn differences<T: ToString>(
     wanted: &Section<String, T>,
     current: &BTreeMap<String, T>,
@@ -389,20 +423,15 @@ pub(super) fn differences<T: ToString>(
     for (key, (at, value)) in wanted {
         let (from, to) = (current.get(key).map(T::to_string), value.to_string());
         if from.as_deref().is_none_or(|from| !is_same_value(key, from, &to)) {
-            found.push(Difference { key: key.clone(), from, to: Some(to), data_loss: None, at: Some(*at) });
+            found.push(Difference::new(key, from, Some(to), Some(*at)));
         }
     }
     for (key, value) in current {
-        // A reassignment sets and removes its own throttles. With the default policy, retention would empty a compacted topic.
-        let is_kept = key.ends_with(".replication.throttled.replicas") || key == "cleanup.policy";
+        let value = value.to_string();
+        // With the default policy, retention would empty a compacted topic.
+        let is_kept = key == "cleanup.policy" || prune::is_throttle(key) || prune::is_guard(key, &value);
         if prune && !wanted.contains_key(key) && !is_kept {
-            found.push(Difference {
-                key: key.clone(),
-                from: Some(value.to_string()),
-                to: None,
-                data_loss: None,
-                at: None,
-            });
+            found.push(Difference::new(key, Some(value), None, None));
         }
     }
     found

@@ -7,6 +7,7 @@ use super::text::{Url, named};
 use super::view::{Card, Facts, Notice, Page, Span, Table, Tone, row};
 use super::{Done, Reply};
 use crate::admin::acls::{self, Acl, Names, OPERATIONS, PATTERN_TYPES, PERMISSIONS, Pattern, RESOURCE_TYPES};
+use crate::admin::doubts;
 use crate::admin::items::has_code;
 use crate::types::ErrorCode;
 
@@ -125,7 +126,7 @@ pub(super) async fn create(cx: &Context) -> Outcome<Reply> {
         result.needs("Alter", Resource::Cluster)?;
     }
     await_presence(cx, &acl, true).await;
-    Ok(Done::Created.then(Url::new("/acls")))
+    Ok(Done::Created.with_warnings(&doubts::acl(&acl), Url::new("/acls")))
 }
 
 pub(super) async fn delete_form(cx: &Context) -> Outcome<Reply> {

@@ -104,6 +104,16 @@ impl Done {
     fn then(self, next: Url) -> Reply {
         next.with("done", &(self as usize).to_string()).into()
     }
+
+    /// Shows the doubtful values of a change that is made, before the user goes on to `next`.
+    fn with_warnings(self, warnings: &[String], next: Url) -> Reply {
+        if warnings.is_empty() {
+            return self.then(next);
+        }
+        let done = Notice::new(Tone::Good, "", Done::MESSAGES[self as usize]);
+        let page = Page::new("Check your input").with(&done.link(view::Span::link("Continue", next)));
+        warnings.iter().fold(page, |page, it| page.with(&Notice::new(Tone::Warning, it, ""))).into()
+    }
 }
 
 pub(super) fn router() -> Router {

@@ -8,6 +8,7 @@ use super::form::{Field, Form};
 use super::text::{self, Url, named};
 use super::view::{Card, Facts, Page, Span, Table, Tone, row};
 use super::{Done, Reply};
+use crate::admin::doubts;
 use crate::admin::quotas::{self, QuotaEntity};
 
 /// The entity type, its label, and the field that selects its default entity.
@@ -155,5 +156,7 @@ async fn alter(cx: &Context, entity: &QuotaEntity, removes_empty: bool) -> Outco
     let is_current =
         |values: BTreeMap<String, f64>| changes.iter().all(|(key, value)| values.get(key) == value.as_ref());
     propagated(&|| Box::pin(async { values_of(cx, entity).await.map_or(true, is_current) })).await;
-    Ok(Done::Saved.then(Url::new("/quotas")))
+    let values = changes.iter().filter_map(|(key, _)| doubts::setting(key, cx.text(key)));
+    let warnings: Vec<String> = values.chain(doubts::quota_entity(entity)).collect();
+    Ok(Done::Saved.with_warnings(&warnings, Url::new("/quotas")))
 }

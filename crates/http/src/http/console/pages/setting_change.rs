@@ -8,7 +8,7 @@ use super::view::{Card, Facts, Notice, Span, Tone};
 use super::{Done, Reply, settings, topic};
 use crate::admin::configs::{self, ConfigChange, ConfigEntry, ConfigKind, ConfigOperation};
 use crate::admin::data_loss::{self, BrokerValues};
-use crate::admin::units;
+use crate::admin::{doubts, units};
 use crate::config::topic::{broker_synonyms, property};
 
 async fn entry(cx: &Context) -> Outcome<ConfigEntry> {
@@ -97,6 +97,9 @@ async fn confirmation_page(cx: &Context, value: Option<&str>) -> Option<Reply> {
     {
         page.add(&failure.notice(&cx.session.principal, None));
     }
+    if let Some(warning) = value.and_then(|_| doubts::setting(key, cx.text("value"))) {
+        page.add(&Notice::new(Tone::Warning, &warning, ""));
+    }
     let detail = format!("{consequence} This cannot be undone. Nothing has changed yet.");
     let card = Card::default()
         .with(&Facts::list(vec![("Current value", shown(key, &old)), ("New value", shown(key, &new))]))
@@ -123,5 +126,7 @@ pub(super) async fn save(cx: &Context) -> Outcome<Reply> {
     }
     let is_current = |entry: ConfigEntry| entry.value.filter(|_| entry.is_override) == value;
     propagated(&|| Box::pin(async { entry(cx).await.map_or(true, is_current) })).await;
-    Ok(Done::Saved.then(Url::topic("/topic/settings", name)))
+    // The confirmation has shown the warning already, and its form holds the value without its unit.
+    let warnings = Vec::from_iter(doubts::setting(key, cx.text("value")).filter(|_| !cx.is_set("confirm")));
+    Ok(Done::Saved.with_warnings(&warnings, Url::topic("/topic/settings", name)))
 }

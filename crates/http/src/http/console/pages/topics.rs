@@ -8,7 +8,7 @@ use super::topic::{self, LogDetails};
 use super::view::{Card, Page, Span, Table, Tone, row};
 use super::{Done, Reply};
 use crate::admin::topics::{self, NewTopic, Topic};
-use crate::admin::units;
+use crate::admin::{doubts, units};
 
 /// The frame of the lists of live topics, deleted topics and reassignments.
 pub(super) fn frame() -> Page {
@@ -94,17 +94,18 @@ pub(super) async fn new(cx: &Context) -> Outcome<Reply> {
 
 pub(super) async fn create(cx: &Context) -> Outcome<Reply> {
     let name = cx.text("name").trim();
-    let mut configs = Vec::new();
+    let (mut configs, mut warnings) = (Vec::new(), Vec::new());
     configs
         .extend(cx.is_set("cleanup").then(|| ("cleanup.policy".to_owned(), cx.text("cleanup").to_owned())));
     for line in cx.text("settings").lines().filter(|line| !line.trim().is_empty()) {
         let (key, value) =
             line.split_once('=').ok_or_else(|| invalid(format!("Invalid setting {line}: use key=value")))?;
+        warnings.extend(doubts::setting(key.trim(), value.trim()));
         configs.push((key.trim().to_owned(), units::expand(key.trim(), value.trim()).map_err(invalid)?));
     }
     let (partitions, replication_factor) = (cx.number("partitions")?, cx.number("replicas")?);
     let new = NewTopic { partitions, replication_factor, assignment: Vec::new(), configs };
     topics::create(&cx.client, name, &new, false).await.needs("Create", Resource::Topic(name))?;
     propagated(&|| Box::pin(async { topics::partitions(&cx.client, name, &[]).await.is_ok() })).await;
-    Ok(Done::Created.then(Url::topic("/topic", name)))
+    Ok(Done::Created.with_warnings(&warnings, Url::topic("/topic", name)))
 }

@@ -1,0 +1,248 @@
+//! Writes the topics, users, ACLs and quotas of a cluster as a file whose application changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use serde_json::{Map, Value, json};
+
+use super::fields::{EXACT, is_plain_name};
+use super::manifest::{ENTITY_KEYS, RESOURCE_KEYS, is_principal};
+use super::prune;
+use crate::admin::acls::{self, Acl, supported_operations};
+use crate::admin::configs::{self, ConfigKind};
+use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
+use crate::admin::{AdminClient, AdminError, KafkaError, doubts, topics, users};
+use crate::security::acl::HostRange;
+use crate::types::ErrorCode;
+
+/// The keys that come first in the YAML form, in this order. The others follow alphabetically, and `config` is last.
+const FIRST_KEYS: [&str; 12] = [
+    "topics",
+    "users",
+    "acls",
+    "name",
+    "principal",
+    "topic",
+    "group",
+    "cluster",
+    "transactionalId",
+    "delegationToken",
+    "userPrincipal",
+    "user",
+];
+
+#[derive(Default)]
+pub struct Export {
+    /// A section that could not be read is absent, so that applying the export does not prune it.
+    pub sections: Map<String, Value>,
+    /// What the export lacks.
+    pub omissions: Vec<String>,
+}
+
+impl Export {
+    /// Every broker responds from its own copy of the metadata, which can trail the controller's.
+    pub const MAY_LAG: &str =
+        "A broker reports its own copy of the metadata, so very recent changes may be missing";
+
+    pub async fn read(client: &AdminClient, includes_internal: bool) -> Result<Export, AdminError> {
+        let mut export = Export::default();
+        let topics = export.topics(client, includes_internal).await?;
+        export.sections.insert("topics".to_owned(), topics);
+        let users = users::list(client, &[]).await.and_then(|all| all.iter().map(user).collect());
+        export.add("users", users)?;
+        export.add("acls", acls::list(client, &[]).await.and_then(|all| acl_entries(&all)))?;
+        let quotas = quotas::list(client, &QuotaEntity::new(), &[], false).await;
+        export.add(
+            "quotas",
+            quotas.and_then(|all| all.iter().map(|(entity, values)| quota(entity, values)).collect()),
+        )?;
+        Ok(export)
+    }
+
+    fn add(&mut self, section: &str, entries: Result<Vec<Value>, AdminError>) -> Result<(), AdminError> {
+        match entries {
+            Ok(entries) => drop(self.sections.insert(section.to_owned(), entries.into())),
+            Err(AdminError::Kafka(error)) if error.code == ErrorCode::SecurityDisabled => {}
+            Err(AdminError::Kafka(error))
+                if matches!(
+                    error.code,
+                    ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion
+                ) =>
+            {
+                self.omissions.push(format!("The section {section} is left out: {error}"));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    async fn topics(&mut self, client: &AdminClient, includes_internal: bool) -> Result<Value, AdminError> {
+        let mut all = topics::describe(client, None).await?;
+        all.retain(|it| !it.is_internal);
+        let count = all.len();
+        all.retain(|it| includes_internal || !prune::is_internal(it));
+        if all.len() < count {
+            let count = count - all.len();
+            self.omissions.push(format!(
+                "Internal topics of applications are left out ({count}). --internal adds them"
+            ));
+        }
+        let names: Vec<String> = all.iter().map(|it| it.name.clone()).collect();
+        let described = configs::describe(client, ConfigKind::Topic, &names).await?;
+        let moving = topics::moving_replicas(client).await?;
+        let mut entries = Vec::new();
+        for (topic, settings) in all.iter().zip(described) {
+            let name = &topic.name;
+            let settings = topic.error.clone().map_or(settings, Err).map_err(|error| {
+                KafkaError::new(error.code, format!("Cannot describe topic {name} and its settings"))
+            })?;
+            // During a reassignment, a partition has both its old and its new replicas.
+            let leaving = moving.get(&(name.clone(), 0)).map_or(0, |[_, removing]| removing.len());
+            let factor = topic.replication_factor().saturating_sub(leaving);
+            let mut entry =
+                json!({ "name": name, "partitions": topic.partitions.len(), "replicationFactor": factor });
+            for it in settings.into_iter().filter(|it| it.is_override && !prune::is_throttle(&it.key)) {
+                match it.value.filter(|_| !it.is_sensitive) {
+                    Some(value) => entry["config"][it.key] = value.into(),
+                    None => self.omissions.push(format!("The secret {} of topic {name} is left out", it.key)),
+                }
+            }
+            entries.push(entry);
+        }
+        Ok(entries.into())
+    }
+
+    pub fn to_yaml(&self) -> String {
+        let mut text = format!("# Written by `ottla export`, without passwords. {}.\n", Export::MAY_LAG);
+        write_map(&mut text, &self.sections, "", "");
+        text
+    }
+}
+
+fn unsupported(what: &str) -> AdminError {
+    AdminError::Other(format!("The cluster has {what} that this release cannot write. Upgrade the command"))
+}
+
+/// `is_plain` is false if `apply` would reject the text or give it another meaning.
+fn name(text: &str, is_plain: bool) -> Value {
+    if is_plain && is_plain_name(text) { text.into() } else { json!({ EXACT: text }) }
+}
+
+fn user(user: &users::User) -> Result<Value, AdminError> {
+    user.error.clone().map_or(Ok(()), Err)?;
+    let mechanisms: Vec<&str> = user.credentials.iter().map(|(mechanism, _)| mechanism.name()).collect();
+    Ok(json!({ "name": name(&user.name, true), "mechanism": mechanisms, "keepPassword": true }))
+}
+
+/// ACLs that differ only in their operation share an entry.
+pub(super) fn acl_entries(all: &BTreeSet<Acl>) -> Result<Vec<Value>, AdminError> {
+    let mut grouped: BTreeMap<_, Vec<Value>> = BTreeMap::new();
+    for Acl { pattern, principal, host, operation, permission } in all {
+        if [pattern.pattern_type, *operation, *permission].contains(&"UNKNOWN") {
+            return Err(unsupported("an ACL"));
+        }
+        let is_supported = supported_operations(pattern.resource_type).contains(operation);
+        grouped
+            .entry((principal, pattern, host, *permission))
+            .or_default()
+            .push(name(operation, is_supported));
+    }
+    let mut entries = Vec::new();
+    for ((principal, pattern, host, permission), operations) in grouped {
+        let key = RESOURCE_KEYS.iter().find(|(_, kind)| *kind == pattern.resource_type);
+        let (key, kind) = *key.ok_or_else(|| unsupported("an ACL"))?;
+        let mut entry =
+            json!({ "principal": name(principal, is_principal(principal)), "operations": operations });
+        entry[key] = match kind {
+            "CLUSTER" => true.into(),
+            _ => name(
+                &pattern.name,
+                kind != "TOPIC" || !doubts::has_literal_star(&pattern.name, pattern.pattern_type),
+            ),
+        };
+        if pattern.pattern_type == "PREFIXED" {
+            entry["patternType"] = "prefixed".into();
+        }
+        if permission == "DENY" {
+            entry["permission"] = "deny".into();
+        }
+        if host != "*" {
+            entry["host"] = name(host, HostRange::parse(host).is_some());
+        }
+        entries.push(entry);
+    }
+    Ok(entries)
+}
+
+pub(super) fn quota(entity: &QuotaEntity, values: &BTreeMap<String, f64>) -> Result<Value, AdminError> {
+    let mut entry = json!({ "config": {} });
+    for (kind, named) in entity {
+        let (key, _) = *ENTITY_KEYS.iter().find(|it| it.1 == kind).ok_or_else(|| unsupported("a quota"))?;
+        entry[key] =
+            named.as_deref().map_or_else(|| DEFAULT_ENTITY.into(), |it| name(it, it != DEFAULT_ENTITY));
+    }
+    for (key, value) in values {
+        entry["config"][key] = value.to_string().into();
+    }
+    Ok(entry)
+}
+
+/// `first` precedes the first key, and `indent` the others.
+fn write_map(text: &mut String, map: &Map<String, Value>, first: &str, indent: &str) {
+    let mut pairs: Vec<_> = map.iter().collect();
+    let rank = |key: &str| FIRST_KEYS.iter().position(|it| *it == key).unwrap_or(FIRST_KEYS.len());
+    pairs.sort_by_key(|&(key, _)| (key == "config", rank(key), key));
+    for (index, (key, value)) in pairs.into_iter().enumerate() {
+        // Writing to a string cannot fail.
+        _ = write!(text, "{}{}:", if index == 0 { first } else { indent }, scalar(key));
+        match value {
+            Value::Array(entries) if indent.is_empty() && !entries.is_empty() => {
+                text.push('\n');
+                entries
+                    .iter()
+                    .filter_map(Value::as_object)
+                    .for_each(|it| write_map(text, it, "  - ", "    "));
+            }
+            Value::Object(settings) if key == "config" && !settings.is_empty() => {
+                text.push('\n');
+                write_map(text, settings, "      ", "      ");
+            }
+            _ => _ = writeln!(text, " {}", inline(value)),
+        }
+    }
+}
+
+fn inline(value: &Value) -> String {
+    match value {
+        Value::String(text) => scalar(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(inline).collect::<Vec<_>>().join(", ")),
+        Value::Object(map) => {
+            let pairs: Vec<_> =
+                map.iter().map(|(key, value)| format!("{}: {}", scalar(key), inline(value))).collect();
+            format!("{{{}}}", pairs.join(", "))
+        }
+        other => other.to_string(),
+    }
+}
+
+/// Quotes whatever any YAML parser could read as another type, such as `0123`, `2024.10` and `no`: the file may pass through Helm.
+fn scalar(text: &str) -> String {
+    const KEYWORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
+    if text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        && !KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(text))
+    {
+        return text.to_owned();
+    }
+    // ASCII survives a redirection in every shell and code page.
+    let mut quoted = String::from('"');
+    for c in text.chars() {
+        match c {
+            '"' | '\\' => quoted.extend(['\\', c]),
+            ' '..='~' => quoted.push(c),
+            '\0'..='\u{ffff}' => _ = write!(quoted, "\\u{:04x}", u32::from(c)),
+            _ => _ = write!(quoted, "\\U{:08x}", u32::from(c)),
+        }
+    }
+    quoted + "\""
+}

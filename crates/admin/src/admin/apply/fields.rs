@@ -1,0 +1,134 @@
+//! Reads the values that ottla's format and Strimzi's resources have in common.
+
+use std::collections::BTreeMap;
+
+use super::document::Node;
+use super::manifest::Section;
+use super::{ApplyError, Position};
+use crate::admin::acls::Names;
+use crate::admin::{doubts, units};
+use crate::config::property::Kind;
+use crate::config::topic::property;
+
+/// `{exact: TEXT}` takes a name as it is. Brokers store names that would otherwise be rejected as mistakes, or that have a meaning here.
+pub(super) const EXACT: &str = "exact";
+
+/// Each warning with the place of its cause.
+pub(super) type Warnings = Vec<(Position, String)>;
+
+pub(super) fn exact(node: &Node) -> Result<Option<&str>, ApplyError> {
+    let Some(text) = node.get(EXACT) else { return Ok(None) };
+    check_keys(node, &[EXACT])?;
+    text.text().map(Some)
+}
+
+pub(super) fn is_plain_name(text: &str) -> bool {
+    !text.is_empty() && text.trim() == text
+}
+
+pub(super) fn name(node: &Node) -> Result<String, ApplyError> {
+    if let Some(text) = exact(node)?.filter(|it| !it.is_empty()) {
+        return Ok(text.to_owned());
+    }
+    let text = node.text()?;
+    if !is_plain_name(text) {
+        return Err(node.at.error("A name cannot be empty, or start or end with white space"));
+    }
+    Ok(text.to_owned())
+}
+
+pub(super) fn settings(node: &Node, warnings: &mut Warnings) -> Result<Section<String, String>, ApplyError> {
+    let mut values = BTreeMap::new();
+    for (key, (at, value)) in node.entries()? {
+        values.insert(key.clone(), (*at, setting(key, *at, value, warnings)?));
+    }
+    Ok(values)
+}
+
+pub(super) fn setting(
+    key: &str,
+    at: Position,
+    value: &Node,
+    warnings: &mut Warnings,
+) -> Result<String, ApplyError> {
+    let parts: Result<Vec<&str>, ApplyError> = value.items().iter().map(Node::text).collect();
+    let text = parts.map_err(|_| at.error("This setting needs a value, or a list of values"))?.join(",");
+    // Kafka 3 has `message.format.version: 3.0`.
+    let is_text =
+        key.ends_with(".version") || property(key).is_some_and(|it| matches!(it.kind, Kind::String));
+    let text = if is_text { text.trim().to_owned() } else { plain_number(text.trim()) };
+    warnings.extend(doubts::setting(key, &text).map(|why| (at, why)));
+    units::expand(key, &text).map_err(|why| at.error(why))
+}
+
+/// Helm and some JSON libraries write large integers as `6.048e+08` or `604800000.0`.
+fn plain_number(text: &str) -> String {
+    const EXACT_MAX: f64 = (1_u64 << 53) as f64;
+    // `1.000` is left to be rejected, because it may mean a thousand.
+    let is_float = text.contains(['e', 'E']) || text.ends_with(".0");
+    match text.parse::<f64>() {
+        Ok(number) if is_float && number.fract() == 0.0 && number.abs() < EXACT_MAX => number.to_string(),
+        _ => text.to_owned(),
+    }
+}
+
+pub(super) fn count(node: Option<&Node>, max: i32) -> Result<Option<(Position, i32)>, ApplyError> {
+    let Some(node) = node else { return Ok(None) };
+    match plain_number(node.text()?.trim()).parse::<i32>() {
+        Ok(number) if (1..=max).contains(&number) => Ok(Some((node.at, number))),
+        _ => Err(node.at.error(format!("Expected a whole number from 1 to {max}"))),
+    }
+}
+
+pub(super) fn word(node: &Node, names: &Names, allowed: &[&'static str]) -> Result<&'static str, ApplyError> {
+    let known = names.parse(node.text()?).ok().filter(|it| allowed.contains(it));
+    known.ok_or_else(|| node.at.error(format!("Invalid value: use one of {}", allowed.join(", "))))
+}
+
+/// The value that belongs to the node's word, in any case.
+pub(super) fn choice<T: Copy>(node: &Node, choices: &[(&str, T)]) -> Result<T, ApplyError> {
+    let text = node.text()?.trim();
+    choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).map(|(_, value)| *value).ok_or_else(
+        || {
+            let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+            node.at.error(format!("Invalid value: use one of {}", words.join(", ")))
+        },
+    )
+}
+
+pub(super) fn required<'a>(item: &'a Node, key: &str) -> Result<&'a Node, ApplyError> {
+    item.get(key).ok_or_else(|| item.at.error(format!("This entry needs a value for {key}")))
+}
+
+/// The index and the value of the only one of `keys` that is set.
+pub(super) fn one_of<'a>(item: &'a Node, keys: &[&str]) -> Result<(usize, &'a Node), ApplyError> {
+    let mut found = keys.iter().enumerate().filter_map(|(index, key)| Some((index, item.get(key)?)));
+    match (found.next(), found.next()) {
+        (Some(only), None) => Ok(only),
+        _ => Err(item.at.error(format!("This entry needs exactly one of {}", keys.join(", ")))),
+    }
+}
+
+pub(super) fn check_keys(item: &Node, known: &[&str]) -> Result<(), ApplyError> {
+    match item.entries()?.iter().find(|(key, _)| !known.contains(&key.as_str())) {
+        Some((_, (at, _))) => Err(at.error(format!("Unknown key: use one of {}", known.join(", ")))),
+        None => Ok(()),
+    }
+}
+
+/// A host, a permission or a scope that a template left empty must not default to a wider one.
+pub(super) fn check_values(item: &Node) -> Result<(), ApplyError> {
+    match item.entries()?.iter().find(|(key, (_, value))| value.is_null() && *key != "description") {
+        Some((_, (at, _))) => Err(at.error("This key needs a value")),
+        None => Ok(()),
+    }
+}
+
+/// Files and Secrets often end with a line break that is not part of the password.
+pub(super) fn password_line(at: Position, text: &str) -> Result<String, ApplyError> {
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(at.error("The password is empty")),
+        lines if lines.contains(['\r', '\n']) => Err(at.error("The password has more than one line")),
+        line => Ok(line.to_owned()),
+    }
+}

@@ -1,0 +1,189 @@
+//! Decides which omitted topics and topic settings `--prune` keeps, and checks that the other topics can be deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Plan;
+use super::change::Request;
+use crate::admin::configs::{self, ConfigEntry, ConfigKind};
+use crate::admin::data_loss::check_protection;
+use crate::admin::topics::Topic;
+use crate::admin::{AdminClient, AdminError, KafkaError, Target, mirrors};
+use crate::schema::api::metadata_request::MetadataRequestTopic;
+use crate::schema::api::{DescribeClusterRequest, MetadataRequest};
+use crate::schema::mirror::{MirrorQuery, TopicState};
+use crate::schema::text;
+use crate::security::acl::Operation;
+use crate::types::{CollectBTree, ErrorCode};
+
+/// Includes the topics that schema registries and Kafka Streams create for themselves.
+pub(super) fn is_internal(topic: &Topic) -> bool {
+    topic.is_internal || topic.name.starts_with('_') || is_streams_topic(&topic.name)
+}
+
+/// The six forms that Kafka's application reset tool knows. Four belong to foreign-key joins.
+pub(super) fn is_streams_topic(name: &str) -> bool {
+    const ENDS: [&str; 4] =
+        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+    const NUMBERED: [&str; 2] =
+        ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
+    let stem = name.strip_suffix("-topic").map(|it| it.trim_end_matches(|c: char| c.is_ascii_digit()));
+    ENDS.iter().any(|end| name.ends_with(end))
+        || stem.is_some_and(|it| NUMBERED.iter().any(|end| it.ends_with(end)))
+}
+
+/// A reassignment sets and removes its own throttles.
+pub(super) fn is_throttle(key: &str) -> bool {
+    key.ends_with(".replication.throttled.replicas")
+}
+
+/// True if removing the override could weaken the protection of the topic's records. Only a value in the file changes such a setting.
+pub(super) fn is_guard(key: &str, value: &str) -> bool {
+    let is = |word: &str| value.trim().eq_ignore_ascii_case(word);
+    match key {
+        "deletion.protection.enable" | "remote.storage.enable" => is("true"),
+        "deletion.grace.ms" => !is("0"),
+        "min.insync.replicas" => !is("1"),
+        "acks.all.durability" => is("fsync"),
+        "unclean.leader.election.enable" | "remote.log.delete.on.disable" => is("false"),
+        "schema.validation.mode" => is("enforce"),
+        _ => (key.contains("schema.validation") && !is("false")) || key.ends_with(".subject.name.strategy"),
+    }
+}
+
+/// The owner of a topic that another program may have created for its state. Such topics have no fixed names.
+fn possible_owner(name: &str, entries: Option<&[ConfigEntry]>) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase().replace(['_', '.'], "-");
+    let has_word = |words: &[&str]| name.split('-').any(|it| words.contains(&it));
+    let may_be_compacted = entries.is_none_or(|it| configs::value(it, "cleanup.policy") == Some("compact"));
+    let of_connect =
+        ["connect", "config", "configs", "offset", "offsets", "status", "statuses", "internal", "heartbeats"];
+    if may_be_compacted && has_word(&of_connect) {
+        Some("Kafka Connect")
+    } else if (may_be_compacted && has_word(&["schemas"])) || has_word(&["kafkasql"]) {
+        Some("a schema registry")
+    } else if has_word(&["dbhistory", "schemahistory"])
+        || name.contains("schema-history")
+        || name.contains("schema-changes")
+    {
+        Some("Debezium")
+    } else {
+        None
+    }
+}
+
+/// Plans the deletion of topics that the files own and omit. DeleteTopics cannot only validate, so its rules are applied here.
+pub(super) async fn plan_deletions(
+    client: &AdminClient,
+    plan: &mut Plan,
+    omitted: Vec<Topic>,
+) -> Result<(), AdminError> {
+    if omitted.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<String> = omitted.iter().map(|it| it.name.clone()).collect();
+    let described = configs::describe(client, ConfigKind::Topic, &names).await?;
+    let mirrored = mirrored_topics(client, plan).await;
+    let mut deleted = Vec::new();
+    for (Topic { name, id, .. }, entries) in omitted.into_iter().zip(described) {
+        if let Some(mirror) = mirrored.get(&name) {
+            plan.notes.push(format!("Keeping topic {name}: it belongs to mirror {mirror}"));
+            continue;
+        }
+        if let Some(owner) = possible_owner(&name, entries.as_deref().ok()) {
+            let why = format!("it may hold the state of {owner}. If it does not, use `ottla topics delete`");
+            plan.notes.push(format!("Keeping topic {name}: {why}"));
+            continue;
+        }
+        match entries {
+            Ok(entries) => check_protection(&name, &entries).map_err(|error| not_deletable(&name, error))?,
+            Err(error) => {
+                plan.warnings.push(format!("Cannot check whether topic {name} is protected: {error}"))
+            }
+        }
+        deleted.push(name.clone());
+        plan.add("delete", None, Request::DeleteTopic { name, id }, Vec::new());
+    }
+    if let Some(first) = deleted.first() {
+        check_enabled(client, plan, first).await?;
+        check_permission(client, &deleted).await?;
+    }
+    Ok(())
+}
+
+fn not_deletable(name: &str, error: KafkaError) -> KafkaError {
+    let why = error.message.unwrap_or_default();
+    let advice = "To keep it, list it in the file or exclude it from the scope. Nothing was changed";
+    KafkaError::new(error.code, format!("--prune would delete topic {name}. {why} {advice}"))
+}
+
+/// The mirror of each topic that is still being copied.
+async fn mirrored_topics(client: &AdminClient, plan: &mut Plan) -> BTreeMap<String, String> {
+    let overview = match Box::pin(mirrors::describe(client, &MirrorQuery::default())).await {
+        Ok(overview) => overview,
+        // A cluster without mirrors, such as Apache Kafka, closes the connection.
+        Err(AdminError::Disconnected(_)) => return BTreeMap::new(),
+        Err(error) => {
+            plan.warnings
+                .push(format!("Cannot check whether the omitted topics belong to a mirror: {error}"));
+            return BTreeMap::new();
+        }
+    };
+    let topics = overview.mirrors.into_iter().flat_map(|it| it.topics);
+    topics
+        .filter(|it| it.topic.state != TopicState::Stopped)
+        .map(|it| (it.name, it.topic.mirror))
+        .collect_btree()
+}
+
+async fn check_enabled(client: &AdminClient, plan: &mut Plan, topic: &str) -> Result<(), AdminError> {
+    const KEY: &str = "delete.topic.enable";
+    let mut values = BTreeSet::new();
+    for broker in client.broker_ids().await? {
+        let described = configs::describe(client, ConfigKind::Broker, &[broker.to_string()]).await;
+        let entries = described.ok().and_then(|mut it| it.pop()?.ok()).unwrap_or_default();
+        if let Some(value) = configs::value(&entries, KEY) {
+            values.insert(value.trim().eq_ignore_ascii_case("true"));
+        }
+    }
+    if values.contains(&false) {
+        let error = KafkaError::new(ErrorCode::TopicDeletionDisabled, format!("A broker has {KEY}=false."));
+        return Err(not_deletable(topic, error).into());
+    }
+    if values.is_empty() {
+        plan.warnings.push(format!("Cannot check {KEY}: no broker described its settings"));
+    }
+    Ok(())
+}
+
+async fn check_permission(client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
+    let allows = |operations: i32, operation: Operation| operations & (1 << (operation as i32)) != 0;
+    let named = |name: &String| MetadataRequestTopic::default().with_name(Some(text(name).into()));
+    let request = MetadataRequest::default()
+        .with_topics(Some(names.iter().map(named).collect()))
+        .with_allow_auto_topic_creation(false)
+        .with_include_topic_authorized_operations(true);
+    let topics = client.call(Target::Any, 8..=12, &request).await?.topics;
+    let Some(denied) =
+        topics.into_iter().find(|it| !allows(it.topic_authorized_operations, Operation::Delete))
+    else {
+        return Ok(());
+    };
+    let name = denied.name.map(|it| it.to_string()).unwrap_or_default();
+    KafkaError::check(denied.error_code, Some(&format!("Cannot describe topic {name}")))?;
+    // `All` on the cluster allows deleting any topic. Brokers report it only as the sum of the other operations.
+    let operations = cluster_operations(client).await?;
+    let parts = [Operation::Create, Operation::Alter, Operation::ClusterAction, Operation::IdempotentWrite];
+    if parts.into_iter().all(|it| allows(operations, it)) {
+        return Ok(());
+    }
+    let error = KafkaError::new(ErrorCode::TopicAuthorizationFailed, "That needs Delete on the topic.");
+    Err(not_deletable(&name, error).into())
+}
+
+/// A bit for each operation that the caller may carry out on the cluster.
+pub(super) async fn cluster_operations(client: &AdminClient) -> Result<i32, AdminError> {
+    let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    let response = client.call(Target::Any, 0..=2, &request).await?;
+    KafkaError::check(response.error_code, response.error_message.as_deref())?;
+    Ok(response.cluster_authorized_operations)
+}

@@ -1,0 +1,271 @@
+//! Reads Strimzi's KafkaTopic and KafkaUser resources, as a repository has them or as `kubectl get` prints them.
+//!
+//! Each resource describes only itself. Unknown keys in `spec` are errors, and `status` and the rest of `metadata` are ignored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::document::Node;
+use super::fields::{check_keys, check_values, choice, name, password_line, required, setting, word};
+use super::manifest::{Builder, TopicSpec, UserSpec};
+use super::scope::NameKind;
+use super::{ApplyError, Position};
+use crate::admin::acls::{Acl, OPERATIONS, PERMISSIONS, Pattern};
+use crate::admin::quotas::QuotaEntity;
+use crate::admin::users::ScramMechanism;
+use crate::security::acl::{Resource, check_host};
+
+const API_GROUP: &str = "kafka.strimzi.io/";
+/// Any other kind in the group is a typing error, which would let --prune delete the topic or user that it describes.
+const OTHER_KINDS: [&str; 9] = [
+    "Kafka",
+    "KafkaBridge",
+    "KafkaConnect",
+    "KafkaConnectS2I",
+    "KafkaConnector",
+    "KafkaMirrorMaker",
+    "KafkaMirrorMaker2",
+    "KafkaNodePool",
+    "KafkaRebalance",
+];
+const QUOTAS: [(&str, &str); 4] = [
+    ("producerByteRate", "producer_byte_rate"),
+    ("consumerByteRate", "consumer_byte_rate"),
+    ("requestPercentage", "request_percentage"),
+    ("controllerMutationRate", "controller_mutation_rate"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Authentication {
+    Scram,
+    Tls,
+    None,
+}
+
+pub(super) fn is_resource(document: &Node) -> bool {
+    document.get("kind").is_some() || document.get("apiVersion").is_some()
+}
+
+fn text_at<'a>(node: &'a Node, path: &[&str]) -> Option<&'a str> {
+    path.iter().try_fold(node, |node, key| node.get(key))?.text().ok()
+}
+
+pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), ApplyError> {
+    let mut resources: Vec<&Node> = Vec::new();
+    for document in documents {
+        match document.get("items") {
+            Some(items) if required(document, "kind")?.text()?.ends_with("List") => {
+                resources.extend(items.items())
+            }
+            _ => resources.push(document),
+        }
+    }
+    let secrets: Vec<&Node> =
+        resources.iter().copied().filter(|it| text_at(it, &["kind"]) == Some("Secret")).collect();
+    let mut clusters = BTreeSet::new();
+    for resource in resources {
+        let kind = required(resource, "kind")?;
+        let is_strimzi = required(resource, "apiVersion")?.text()?.starts_with(API_GROUP);
+        match kind.text()? {
+            "KafkaTopic" | "KafkaUser" if !is_strimzi => {
+                return Err(resource
+                    .at
+                    .error(format!("Only an apiVersion that starts with {API_GROUP} is supported")));
+            }
+            "KafkaTopic" => read_topic(builder, resource)?,
+            "KafkaUser" => read_user(builder, resource, &secrets)?,
+            "Secret" => continue,
+            other if is_strimzi && !OTHER_KINDS.contains(&other) => {
+                return Err(kind.at.error("Unknown kind: use KafkaTopic or KafkaUser"));
+            }
+            other => {
+                builder.manifest.warnings.push((resource.at, format!("Skipping a resource of kind {other}")));
+                continue;
+            }
+        }
+        if let Some(cluster) = text_at(resource, &["metadata", "labels", "strimzi.io/cluster"])
+            && clusters.insert(cluster)
+            && clusters.len() > 1
+        {
+            let why = format!(
+                "The resources have several strimzi.io/cluster labels, such as {cluster}. All go to one cluster"
+            );
+            builder.manifest.warnings.push((resource.at, why));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the keys of the resource. Returns `metadata.name`.
+fn resource_name(resource: &Node) -> Result<String, ApplyError> {
+    check_keys(resource, &["apiVersion", "kind", "metadata", "spec", "status"])?;
+    name(required(required(resource, "metadata")?, "name")?)
+}
+
+/// Strimzi neither changes nor deletes what a paused or unmanaged resource describes.
+fn skip_if_unmanaged(builder: &mut Builder<'_>, resource: &Node, kind: NameKind, name: &str) -> bool {
+    let is_set = |(key, value): &(&str, &str)| {
+        text_at(resource, &["metadata", "annotations", *key]).is_some_and(|it| it.eq_ignore_ascii_case(value))
+    };
+    let annotations = [("strimzi.io/managed", "false"), ("strimzi.io/pause-reconciliation", "true")];
+    let Some((key, value)) = annotations.into_iter().find(is_set) else { return false };
+    builder
+        .manifest
+        .warnings
+        .push((resource.at, format!("Skipping {name}: it has the annotation {key}={value}")));
+    builder.manifest.scope.exclude(kind, name.to_owned());
+    true
+}
+
+fn read_topic(builder: &mut Builder<'_>, resource: &Node) -> Result<(), ApplyError> {
+    let mut topic = resource_name(resource)?;
+    let mut wanted = TopicSpec { partitions: None, replication_factor: None, config: BTreeMap::new() };
+    if let Some(spec) = resource.get("spec") {
+        check_keys(spec, &["topicName", "partitions", "replicas", "config"])?;
+        topic = spec.get("topicName").map_or(Ok(topic), name)?;
+        wanted = TopicSpec::read(spec, "replicas", &mut builder.manifest.warnings)?;
+    }
+    if skip_if_unmanaged(builder, resource, NameKind::Topic, &topic) {
+        return Ok(());
+    }
+    builder.add_topic(resource.at, topic, wanted)
+}
+
+fn read_user(builder: &mut Builder<'_>, resource: &Node, secrets: &[&Node]) -> Result<(), ApplyError> {
+    let (short_name, spec) = (resource_name(resource)?, resource.get("spec"));
+    spec.map(|it| check_keys(it, &["authentication", "authorization", "quotas", "template"])).transpose()?;
+    let part = |key: &str| spec.and_then(|it| it.get(key));
+    let mut authentication = Authentication::None;
+    if let Some(node) = part("authentication") {
+        check_keys(node, &["type", "password", "validityDays", "renewalDays"])?;
+        let types = [
+            ("scram-sha-512", Authentication::Scram),
+            ("tls", Authentication::Tls),
+            ("tls-external", Authentication::Tls),
+        ];
+        authentication = choice(required(node, "type")?, &types)?;
+    }
+    let user = if authentication == Authentication::Tls { format!("CN={short_name}") } else { short_name };
+    if skip_if_unmanaged(builder, resource, NameKind::User, &user) {
+        return Ok(());
+    }
+    let mut wanted = UserSpec::External;
+    if authentication == Authentication::Scram {
+        let stated = part("authentication").and_then(|it| it.get("password"));
+        let password = password(builder, resource, &user, stated, secrets)?;
+        wanted = UserSpec::Scram { mechanisms: BTreeSet::from([ScramMechanism::Sha512]), password };
+    }
+    builder.add_user(resource.at, user.clone(), wanted)?;
+    builder.manifest.scope.resource_users.insert(user.clone());
+    builder.manifest.acls.get_or_insert_default();
+    builder.manifest.quotas.get_or_insert_default();
+    if let Some(node) = part("authorization") {
+        check_keys(node, &["type", "acls"])?;
+        choice(required(node, "type")?, &[("simple", ())])?;
+        for rule in node.get("acls").map(Node::items).unwrap_or_default() {
+            read_rule(builder, &user, rule)?;
+        }
+    }
+    part("quotas").map_or(Ok(()), |node| read_quotas(builder, user, node))
+}
+
+/// The password in the Secret that the user refers to, or else in the one that Strimzi has generated under the user's name.
+fn password(
+    builder: &mut Builder<'_>,
+    resource: &Node,
+    user: &str,
+    stated: Option<&Node>,
+    secrets: &[&Node],
+) -> Result<Option<String>, ApplyError> {
+    let reference = stated.map(|it| required(required(it, "valueFrom")?, "secretKeyRef")).transpose()?;
+    let (secret_name, key) = match reference {
+        Some(node) => (required(node, "name")?.text()?, required(node, "key")?.text()?),
+        None => (user, "password"),
+    };
+    let namespace = text_at(resource, &["metadata", "namespace"]);
+    let is_named = |it: &&Node| {
+        text_at(it, &["metadata", "name"]) == Some(secret_name)
+            && namespace
+                .zip(text_at(it, &["metadata", "namespace"]))
+                .is_none_or(|(ours, theirs)| ours == theirs)
+    };
+    for secret in secrets.iter().copied().filter(is_named) {
+        if let Some(node) = secret.get("stringData").and_then(|it| it.get(key)) {
+            return password_line(node.at, node.text()?).map(Some);
+        }
+        if let Some(node) = secret.get("data").and_then(|it| it.get(key)) {
+            return password_line(node.at, &decoded(node.at, node.text()?)?).map(Some);
+        }
+    }
+    if let Some(node) = reference {
+        let why =
+            format!("The files lack this Secret or its key, so the password of {user} is not set or changed");
+        builder.manifest.warnings.push((node.at, why));
+    }
+    Ok(None)
+}
+
+fn decoded(at: Position, text: &str) -> Result<String, ApplyError> {
+    let bytes = STANDARD.decode(text.split_whitespace().collect::<String>()).ok();
+    let text = bytes.and_then(|it| String::from_utf8(it).ok());
+    text.ok_or_else(|| at.error("Expected UTF-8 text in Base64. Put a plain password under stringData"))
+}
+
+/// Strimzi creates rules that match nothing, so they get a warning here instead of an error.
+fn read_rule(builder: &mut Builder<'_>, user: &str, rule: &Node) -> Result<(), ApplyError> {
+    check_keys(rule, &["resource", "operation", "operations", "host", "type"])?;
+    check_values(rule)?;
+    let pattern = pattern(required(rule, "resource")?)?;
+    let permission =
+        rule.get("type").map_or(Ok("ALLOW"), |it| word(it, &PERMISSIONS, &PERMISSIONS.concrete()))?;
+    let host = rule.get("host").map_or(Ok("*"), Node::text)?;
+    check_host(host).map_err(|why| rule.at.error(why))?;
+    // Older releases of Strimzi have only `operation`.
+    let operations = rule.get("operations").or(rule.get("operation")).map(Node::items).unwrap_or_default();
+    if operations.is_empty() || (rule.get("operations").is_some() && rule.get("operation").is_some()) {
+        return Err(rule.at.error("Name at least one operation, under either operations or operation"));
+    }
+    for node in operations {
+        let operation = word(node, &OPERATIONS, &OPERATIONS.concrete())?;
+        let (pattern, principal, host) = (pattern.clone(), format!("User:{user}"), host.to_owned());
+        builder.add_acl(rule.at, Acl { pattern, principal, host, operation, permission });
+    }
+    Ok(())
+}
+
+fn pattern(resource: &Node) -> Result<Pattern, ApplyError> {
+    check_keys(resource, &["type", "name", "patternType"])?;
+    let types = [
+        ("topic", "TOPIC"),
+        ("group", "GROUP"),
+        ("cluster", "CLUSTER"),
+        ("transactionalId", "TRANSACTIONAL_ID"),
+    ];
+    let resource_type = choice(required(resource, "type")?, &types)?;
+    if resource_type == "CLUSTER" {
+        return Ok(Pattern {
+            resource_type,
+            name: Resource::Cluster.name().to_owned(),
+            pattern_type: "LITERAL",
+        });
+    }
+    let patterns = [("literal", "LITERAL"), ("prefix", "PREFIXED")];
+    let pattern_type = resource.get("patternType").map_or(Ok("LITERAL"), |it| choice(it, &patterns))?;
+    Ok(Pattern { resource_type, name: name(required(resource, "name")?)?, pattern_type })
+}
+
+fn read_quotas(builder: &mut Builder<'_>, user: String, node: &Node) -> Result<(), ApplyError> {
+    check_keys(node, &QUOTAS.map(|(field, _)| field))?;
+    let mut texts = BTreeMap::new();
+    for (field, key) in QUOTAS {
+        if let Some(value) = node.get(field) {
+            texts.insert(
+                key.to_owned(),
+                (value.at, setting(key, value.at, value, &mut builder.manifest.warnings)?),
+            );
+        }
+    }
+    builder.add_quota(node.at, QuotaEntity::from([("user".to_owned(), Some(user))]), texts)
+}
