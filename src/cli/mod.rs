@@ -119,6 +119,8 @@ enum Command {
     Cluster(commands::cluster::ClusterArgs),
     /// Find out why a group, a partition, a topic or an access decision is as it is
     Explain(commands::explain::ExplainArgs),
+    /// Print a runbook that a finding or a log line names
+    Runbook(commands::runbook::RunbookArgs),
     /// List, start and cancel partition reassignments
     Reassign(commands::reassign::ReassignArgs),
     /// Print or verify segment files, offline
@@ -262,6 +264,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),
         Command::Cluster(args) => Ok(commands::cluster::run(&env, &environment, &args)),
         Command::Explain(args) => Ok(commands::explain::run(&env, &environment, &args)),
+        Command::Runbook(args) => Ok(commands::runbook::run(&args)),
         Command::Reassign(args) => Ok(commands::reassign::run(&env, &environment, &args)),
         Command::Log(args) => Ok(commands::log::run(&env, &environment, &args)),
         Command::Completions { shell } => {

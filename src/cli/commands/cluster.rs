@@ -180,6 +180,7 @@ async fn check_health(context: &Context<'_>, client: &AdminClient, probes: bool)
             let (cause, evidence) = (it.cause.trim_end_matches('.'), it.evidence.join(", "));
             out.line(&format!("- [{}] {}: {cause}: {evidence}", it.severity.name(), it.code));
             out.line(&format!("  Next: {}", it.next_step));
+            super::runbook::print_commands(out, it);
         }
     });
     Ok(())

@@ -26,6 +26,7 @@ pub(super) mod produce;
 pub(super) mod quotas;
 pub(super) mod reassign;
 mod report;
+pub(super) mod runbook;
 #[cfg(feature = "schema-registry")]
 pub(super) mod schemas;
 mod startup_wait;

@@ -39,6 +39,7 @@ pub mod reassignment;
 pub mod record;
 pub(crate) mod rejections;
 mod routing;
+pub mod runbooks;
 #[cfg(feature = "schema-registry")]
 pub mod schemas;
 pub mod segment_scan;

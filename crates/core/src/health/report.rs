@@ -32,6 +32,8 @@ pub enum ReportQuery {
     TrialPlan,
     /// The broker asks its share coordinator, which serves only nodes.
     ShareCoordinator,
+    /// The broker watches whether its leaders commit the records that they have appended.
+    Replication,
     /// The broker validates the topics that it would create on first use.
     TopicCreation,
     /// The broker's last warnings and errors about this topic. Without one, its last errors.

@@ -109,7 +109,7 @@ impl<'a> Round<'a> {
         self.plan_offsets(&metadata, &mut tasks, &mut failures);
         let has_reports = plan.is_some();
         let plan = plan.unwrap_or_else(|| {
-            let why = "the share coordinators and the creation of most internal topics: the broker is Apache Kafka or an older ottla \
+            let why = "replication, the share coordinators and the creation of most internal topics: the broker is Apache Kafka or an older ottla \
                        release, or the user lacks Describe on the cluster";
             skipped.insert(why.to_owned());
             visible_plan(&metadata)
@@ -133,7 +133,9 @@ impl<'a> Round<'a> {
         let may_lack_offsets_topic = !has_reports && !plan.keys.contains_key(CONSUMER_OFFSETS);
         for (position, (id, own)) in tasks.iter_mut().enumerate() {
             if has_reports {
-                own.extend([Task::Report(Step::ShareCoordinator), Task::Report(Step::TopicCreation)]);
+                own.extend(
+                    [Step::ShareCoordinator, Step::TopicCreation, Step::Replication].map(Task::Report),
+                );
             } else if may_lack_offsets_topic && position == 0 {
                 own.push(Task::OffsetsTopicSettings { brokers: metadata.brokers.len() });
             }
@@ -145,7 +147,13 @@ impl<'a> Round<'a> {
         });
         let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
         let trials = tasks.iter().map(|(id, own)| self.try_broker(cluster_id, *id, own));
-        failures.extend(join_all(trials).await.into_iter().flatten());
+        // A broker chooses the subjects of its reports, and only those that failed before count in a later round.
+        let is_persistent = |it: &Failure| {
+            it.step != Step::Replication
+                || it.broker.is_some_and(|id| it.subject == id.to_string())
+                || self.is_due(it.step, &it.subject, it.broker)
+        };
+        failures.extend(join_all(trials).await.into_iter().flatten().filter(is_persistent));
         failures
     }
 

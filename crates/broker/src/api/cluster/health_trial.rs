@@ -1,11 +1,12 @@
 //! The parts of the health trial that only a broker can do.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_core::telemetry::recent_lines::RECENT_LINES;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::admin::health::{BrokerFailure, CLIENT_ID, COORDINATORS_MAX, TrialPlan};
 use crate::api::auto_create::{ANY_TOPIC, new_topic, remedy};
@@ -14,9 +15,14 @@ use crate::api::{Broker, RequestContext};
 use crate::controller::command::{Command, Reply};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, partition_for};
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::telemetry::text::id_list;
+use crate::types::{ErrorCode, Offset, PartitionIndex, TopicId};
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(4);
+/// The most stalled partitions in one report.
+const STALLED_MAX: usize = 1000;
+/// How long one round of the trial waits for a high watermark to move.
+const COMMIT_WAIT: Duration = Duration::from_millis(1500);
 
 pub(super) fn plan(cx: &RequestContext) -> TrialPlan {
     let (image, mut plan) = (cx.broker.image(), TrialPlan::default());
@@ -71,6 +77,52 @@ pub(super) async fn ask_share_coordinator(broker: &Broker) -> Vec<BrokerFailure>
         });
     }
     join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// A trial cannot write, but it can see that the writes of others wait: the high watermark stays below the log end offset.
+pub(super) async fn watch_replication(broker: &Broker) -> Vec<BrokerFailure> {
+    let (image, started, mut waiting) = (broker.image(), Instant::now(), Vec::new());
+    for topic in image.topics().iter() {
+        let led = topic.iter().filter(|(_, it)| it.leader == broker.config.node_id);
+        waiting.extend(led.map(|(index, _)| (topic.id, index, None)));
+    }
+    loop {
+        waiting = still_waiting(broker, waiting).await;
+        if waiting.is_empty() || started.elapsed() >= COMMIT_WAIT {
+            break;
+        }
+        sleep((started.elapsed() + Duration::from_millis(5)).min(COMMIT_WAIT / 10)).await;
+    }
+    let failure = |(id, index, _)| {
+        let topic = image.topics().get_by_id(id)?;
+        let isr = id_list(topic.partition(index)?.isr.iter());
+        let error = format!(
+            "the high watermark stays below the log end offset, so acks=all writes wait. Check the network and the disks of ISR {isr}"
+        );
+        Some(BrokerFailure { subject: format!("{}-{index}", topic.name), error, is_unused: false })
+    };
+    waiting.into_iter().take(STALLED_MAX).filter_map(failure).collect()
+}
+
+/// A partition, with its high watermark when it was first seen.
+type Watched = (TopicId, PartitionIndex, Option<Offset>);
+
+/// Keeps the partitions that have uncommitted records and have committed none. Too small an ISR is a finding of its own.
+async fn still_waiting(broker: &Broker, watched: Vec<Watched>) -> Vec<Watched> {
+    let replicas = Arc::clone(&broker.replicas);
+    let check = move |(id, index, first): Watched| {
+        let status = replicas.topic_by_id(id)?.partition(index).ok()?.status()?;
+        let is_waiting = status.is_leader
+            && status.isr_size >= status.min_isr
+            && status.high_watermark < status.log_end_offset
+            && first.is_none_or(|first| first == status.high_watermark);
+        is_waiting.then_some((id, index, Some(status.high_watermark)))
+    };
+    broker
+        .tasks
+        .run_blocking(move || watched.into_iter().filter_map(check).collect())
+        .await
+        .unwrap_or_default()
 }
 
 /// Has the controller validate the missing topics that this broker would create on first use.

@@ -36,6 +36,7 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         }
         ReportQuery::TrialPlan => report.plan = Some(health_trial::plan(cx)),
         ReportQuery::ShareCoordinator => report.failures = health_trial::ask_share_coordinator(broker).await,
+        ReportQuery::Replication => report.failures = health_trial::watch_replication(broker).await,
         ReportQuery::TopicCreation => report.failures = health_trial::validate_creation(broker).await,
         ReportQuery::LogLines(topic) => report.log_lines = health_trial::log_lines(broker, topic.as_deref()),
         ReportQuery::Transactions(producers) => {

@@ -186,8 +186,11 @@ async fn ask_coordinator(
 }
 
 async fn run_at_broker(client: &AdminClient, broker: NodeId, step: Step) -> Result<Vec<Failure>, AdminError> {
-    let asked =
-        if step == Step::TopicCreation { ReportQuery::TopicCreation } else { ReportQuery::ShareCoordinator };
+    let asked = match step {
+        Step::TopicCreation => ReportQuery::TopicCreation,
+        Step::Replication => ReportQuery::Replication,
+        _ => ReportQuery::ShareCoordinator,
+    };
     let report = NodeReport::of(&query(client, Target::Broker(broker), &asked).await?);
     let report = report
         .ok_or_else(|| KafkaError::new(ErrorCode::UnsupportedVersion, "it is an older ottla release"))?;

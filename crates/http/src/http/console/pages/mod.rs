@@ -23,6 +23,7 @@ mod record_search;
 mod record_view;
 mod records;
 mod routes;
+mod runbook;
 #[cfg(feature = "schema-registry")]
 mod schemas;
 mod setting_change;

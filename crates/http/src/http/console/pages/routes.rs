@@ -4,8 +4,8 @@ use super::context::{Context, Pending};
 use super::failure::Outcome;
 use super::{
     Reply, acls, clients, delete_records, deleted_topics, explain, group, group_reset, groups, mirrors,
-    overview, produce, quotas, reassignments, records, setting_change, settings, topic, topics, transactions,
-    users,
+    overview, produce, quotas, reassignments, records, runbook, setting_change, settings, topic, topics,
+    transactions, users,
 };
 
 type Handler = fn(&Context) -> Pending<'_, Outcome<Reply>>;
@@ -35,6 +35,7 @@ pub(super) static ROUTES: &[Route] = &[
     route!("", overview::show),
     route!("/broker", overview::broker),
     Route { is_for_script: true, ..route!("/counters", overview::counters) },
+    route!("/runbook", runbook::show),
     route!("/topics", topics::list),
     route!("/topics/new", topics::new, topics::create),
     route!("/topics/deleted", deleted_topics::list),
