@@ -1,9 +1,11 @@
 """An operator's mistakes with `_schemas` are rejected or reported."""
+import json
 import subprocess
 
 import pytest
 from rig import places
 from rig.broker import Broker
+from rig.prometheus import enable_http, scraped
 from rig.schema_registry import Registry, avro_record, enable_registry
 from rig.wait import until
 
@@ -33,3 +35,21 @@ def test_the_topic_is_protected_and_health_reports_harmful_changes(ends):
     until("health reports the deletion", lambda: "SCHEMA_REGISTRY_UNAVAILABLE" in cli("cluster health"), every=0.5)
     assert "SCHEMAS_TOPIC_MISCONFIGURED" not in cli("cluster health")
     assert "Order" in registry.get("/schemas/ids/1")["schema"]
+
+
+def test_skipped_records_are_reported_and_keep_their_ids(ends):
+    def cli(*args, stdin=""):
+        return subprocess.run([places.OTTLA, *args, "-b", node.bootstrap], input=stdin, check=False, capture_output=True, text=True).stdout
+
+    node = ends(Broker("schemas-skipped"))
+    enable_http(node)
+    enable_registry(node)
+    node.start()
+    registry = Registry(node)
+    assert registry.register("first", '"int"') == 1 and scraped(node, "ottla_schema_registry_skipped_records") == [0]
+    key = {"keytype": "SCHEMA", "subject": "copied", "version": 1, "magic": 1, "seq": 70, "node": 0}
+    value = {"subject": "copied", "version": 1, "id": 2, "schema": '"long"', "deleted": False}
+    cli("produce", "_schemas", "--json", stdin=json.dumps({"key": json.dumps(key), "value": json.dumps(value)}))
+    until("health reports the record", lambda: "SCHEMA_RECORDS_SKIPPED" in cli("cluster", "health"))
+    assert scraped(node, "ottla_schema_registry_skipped_records") == [1]
+    assert registry.register("next", '"string"') == 3

@@ -199,6 +199,9 @@ codes! {
     StrayRemoteSegments = "STRAY_REMOTE_SEGMENTS", Info, Some("stray-remote-segments"),
         "Remote segments that no log uses were found in the last day",
         "Delete them unless their records are needed.";
+    SchemaRecordsSkipped = "SCHEMA_RECORDS_SKIPPED", Info, Some("schemas-unavailable"),
+        "The schema registry skipped records of _schemas, so schemas or settings may be missing",
+        "The brokers' logs give the offsets and the causes. Import the versions that are missing.";
 }
 
 impl Code {

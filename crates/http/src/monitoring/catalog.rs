@@ -130,6 +130,8 @@ metrics! {
         REGISTRY_FAILED_WRITES: Counter "ottla_schema_registry_failed_writes_total" [];
         /// Times that this broker had to read `_schemas` again from the start.
         REGISTRY_RELOADS: Counter "ottla_schema_registry_reloads_total" [];
+        /// Records of `_schemas` that this broker has read and does not serve. Its log gives the causes.
+        REGISTRY_SKIPPED_RECORDS: Gauge "ottla_schema_registry_skipped_records" [];
     }
     "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
         /// Partitions that this broker leads.

@@ -78,7 +78,12 @@ async fn conditions_for(
     }
     #[cfg(feature = "schema-registry")]
     if let Some(registry) = broker.schema_registry() {
-        if let Some(error) = registry.status().error {
+        let status = registry.status();
+        if status.skipped_records > 0 {
+            conditions
+                .add(Code::SchemaRecordsSkipped, &format!("skipped records: {}", status.skipped_records));
+        }
+        if let Some(error) = status.error {
             conditions.add(Code::SchemaRegistryUnavailable, &error);
         }
         if let Some(cause) = registry.misconfiguration() {

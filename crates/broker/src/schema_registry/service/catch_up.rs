@@ -42,6 +42,7 @@ pub(super) struct ReaderProgress {
     pub(super) reading_since: Option<Instant>,
     pub(super) error: Option<RegistryError>,
     pub(super) reloads: u64,
+    pub(super) skipped_records: u64,
 }
 
 impl ReaderProgress {

@@ -103,6 +103,7 @@ impl LogReader<'_> {
             None => finish_load(&log, &last, began.elapsed())?,
         }
         self.registry.state.store(Some(Arc::new(log.state.clone())));
+        self.registry.reader.progress.send_modify(|it| it.skipped_records = log.ignored_records);
         self.loaded =
             Some(LoadedLog { topic_id: leader.topic_id, log_start_offset: last.log_start_offset, log });
         Ok(())
@@ -139,7 +140,10 @@ impl LogReader<'_> {
     /// Returns the empty log from which the reload starts.
     fn unload(&mut self, cause: &str) -> ReplayedLog {
         tracing::warn!("Reloading the schema registry from {SCHEMAS_TOPIC}-0: {cause}");
-        self.registry.reader.progress.send_modify(|it| it.reloads += 1);
+        self.registry
+            .reader
+            .progress
+            .send_modify(|it| (it.reloads, it.skipped_records) = (it.reloads + 1, 0));
         self.loaded = None;
         ReplayedLog::default()
     }

@@ -22,7 +22,7 @@ pub(super) struct ReplayedLog {
     pub(super) last_batch: Option<(LeaderEpoch, Offset)>,
     /// The offsets below `next_offset` that had no record any more.
     pub(super) missing_offsets: i64,
-    ignored_records: u64,
+    pub(super) ignored_records: u64,
 }
 
 impl ReplayedLog {

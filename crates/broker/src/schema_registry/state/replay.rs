@@ -96,8 +96,14 @@ impl RegistryState {
         let Some((key, encoding)) = Key::decode(key)? else { return Ok(()) };
         if let KeyEncoding::Other { seq: Some(seq), .. } = encoding
             && seq != offset
-            && value.is_some()
+            && let Some(value) = value
         {
+            // If the topic was copied, stored records use this id, so it must never name another schema.
+            if let RecordValue::Schema(version) = RecordValue::decode(&key, value)
+                && self.versions_with_id(version.context(), version.id).next().is_none()
+            {
+                self.remember_id(id_key(&key.name, version.id), DeletedId::of(&version.schema));
+            }
             return Err(format!(
                 "its seq is {seq}: a Redpanda node lost a write race, or the topic was copied without its offsets"
             ));

@@ -123,6 +123,16 @@ fn a_redpanda_record_counts_only_at_its_predicted_offset() {
 }
 
 #[test]
+fn the_id_of_a_skipped_redpanda_record_can_only_be_imported_again() {
+    let mut registry = TestRegistry::default();
+    registry.foreign(&redpanda_key(&schema_key("s", 1, 1), 7), with_id("a", 1)).unwrap_err();
+    assert_eq!(registry.register("t", avro("b")), Ok((2, 1)));
+    registry.set_mode("s", "IMPORT", false).unwrap();
+    assert_eq!(registry.register("s", with_id("c", 1)), Err(42205));
+    assert_eq!(registry.register("s", with_id("a", 1)), Ok((1, 1)));
+}
+
+#[test]
 fn a_tombstone_for_an_unused_older_encoding_changes_nothing() {
     let (mut registry, key) = (TestRegistry::default(), schema_key("s", 1, 1));
     registry.foreign(&key, deleted(with_id("a", 1))).unwrap();

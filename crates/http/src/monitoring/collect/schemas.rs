@@ -28,6 +28,7 @@ pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Resul
     out.single(metric::REGISTRY_WRITES, status.writes)?;
     out.single(metric::REGISTRY_FAILED_WRITES, status.failed_writes)?;
     out.single(metric::REGISTRY_RELOADS, status.reloads)?;
+    out.single(metric::REGISTRY_SKIPPED_RECORDS, status.skipped_records)?;
     let Some(state) = state else { return Ok(()) };
     out.single(metric::REGISTRY_SUBJECTS, state.subject_count())?;
     out.single(metric::REGISTRY_VERSIONS, state.version_count())?;
