@@ -35,7 +35,7 @@ DENIED = 40301
 # Each of these users has the right of its name on the topics that start with `shop`.
 RIGHTS = ("read", "write", "delete", "describe", "describe_configs", "alter_configs")
 JAAS = (f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="admin-secret" '
-        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", "owner", "limited", *RIGHTS)) + ";")
+        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", "owner", "limited", "burst", "importer", *RIGHTS)) + ";")
 SASL = {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
@@ -81,7 +81,8 @@ def node(request):
     acls += [AclBinding(kind, name, ResourcePatternType.LITERAL, f"User:{user}", "*", AclOperation[right], AclPermissionType.ALLOW)
              for user, right, kind, name in (
         ("owner", "ALL", ResourceType.TOPIC, "own"), ("owner", "ALL", ResourceType.TOPIC, "own-too"), ("owner", "READ", ResourceType.TOPIC, "shop"),
-        ("limited", "WRITE", ResourceType.TOPIC, "limited"))]
+        ("limited", "WRITE", ResourceType.TOPIC, "limited"), ("burst", "ALL", ResourceType.TOPIC, "burst"),
+        ("importer", "ALTER_CONFIGS", ResourceType.BROKER, "kafka-cluster"))]
     for created in made.admin.create_acls(acls).values():
         created.result(60)
     # A broker that has `_schemas` also has the ACLs before it.
@@ -229,6 +230,29 @@ def test_an_alias_directs_no_change_that_its_setter_may_not_make(node):
     assert (admin.error("DELETE", "/subjects/own-key?followAlias=false"), admin.call("DELETE", "/subjects/own-key")) == (42205, [1])
 
 
+def test_a_denial_does_not_reveal_an_alias(node):
+    def denials(user):
+        requests = [("GET", "/subjects/shop-hint/versions/1"), ("DELETE", "/subjects/shop-hint"), ("POST", "/subjects/shop-hint/versions", {})]
+        return [as_user(node, user).request(*it).text for it in requests]
+
+    before = denials("nobody")
+    as_user(node, "admin").call("PUT", "/config/shop-hint", {"alias": "payroll-value"})
+    assert denials("nobody") == before and all("payroll" in it for it in denials("read"))
+
+
+def test_an_import_deletes_nothing_without_the_right_and_keeps_its_ids(node):
+    admin, importer, owner = (as_user(node, it) for it in ("admin", "importer", "owner"))
+    admin.register(":.moved:payroll", SECRET)
+    admin.call("DELETE", "/subjects/:.moved:payroll")
+    assert importer.error("PUT", "/mode/:.moved:", {"mode": "IMPORT"}) == DENIED
+    importer.call("PUT", "/mode/:.moved:?force=true", {"mode": "IMPORT"})
+    assert admin.get("/subjects/:.moved:payroll/versions?deleted=true") == [1]
+    owner.call("PUT", "/mode/:.moved:own", {"mode": "READWRITE"})
+    assert owner.error("POST", "/subjects/:.moved:own/versions", schema_request(ORDER)) == DENIED
+    importer.call("DELETE", "/mode/:.moved:")
+    assert owner.register(":.moved:own", ORDER) == 2
+
+
 def test_validation_quotes_no_schema_that_the_producer_may_not_read(node):
     admin, settings = as_user(node, "admin"), {"confluent.value.schema.validation": "true", "schema.validation.payload.enable": "true"}
     node.admin.create_topics([NewTopic("own", 1, config=settings)])["own"].result(60)
@@ -253,6 +277,24 @@ def test_a_quota_limits_what_a_user_stores(node):
 
     until("the user is throttled", lambda: register() == 429)
     assert limited.register(":.c0:limited", '"int"') == 1, "a version that exists costs nothing"
+
+
+def test_concurrent_writes_are_charged_for_what_they_store(node):
+    """Each registration is small, but inherits the metadata of the config that is queued before it."""
+    assert ottla(node, "admin", "quotas", "set", "--user", "burst", "producer_byte_rate=10000").returncode == 0
+    until("the quota is set", lambda: "burst" in ottla(node, "admin", "quotas", "list").stdout)
+    burst = as_user(node, "burst")
+    burst.call("PUT", "/config/burst", {"compatibility": "NONE"})
+    requests = [("PUT", "/config/burst", {"defaultMetadata": {"properties": {"a": "x" * 60_000}}})]
+    requests += [("POST", "/subjects/burst/versions", schema_request(avro_record(f"R{it}"))) for it in range(30)]
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(contextlib.closing(burst.connect())) for _ in requests]
+        for connection in connections:
+            connection.connect()
+        for connection, (method, path, body) in zip(connections, requests, strict=True):
+            connection.request(method, path, json.dumps(body), burst.headers)
+        assert 200 in [it.getresponse().status for it in connections]
+    assert sum("metadata" in it for it in burst.get("/schemas?subjectPrefix=burst")) <= 5
 
 
 def test_changes_and_denials_are_audited_once(node):

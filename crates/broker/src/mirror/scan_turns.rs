@@ -2,42 +2,35 @@
 //!
 //! The turns are per log directory, so a hung disk delays no scan of another. A principal holds at most one of a directory's turns.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::security::lanes::Lanes;
 
 const TURNS_PER_DIR: usize = 2;
 
-/// The index of a log directory, and a principal or `None` for all of them.
-type Key = (usize, Option<Arc<str>>);
-
-#[derive(Default)]
 pub(crate) struct ScanTurns {
-    /// An entry lives as long as a scan holds it or waits for it.
-    queues: Mutex<BTreeMap<Key, Weak<Semaphore>>>,
+    by_dir_and_principal: Lanes<(usize, Arc<str>)>,
+    by_dir: Lanes<usize>,
 }
 
 pub(crate) struct ScanTurn {
     _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
-impl ScanTurns {
-    pub(crate) async fn take(&self, dir: usize, principal: &Arc<str>) -> ScanTurn {
-        let own = self.queue((dir, Some(Arc::clone(principal))), 1).acquire_owned().await.ok();
-        let shared = self.queue((dir, None), TURNS_PER_DIR).acquire_owned().await.ok();
-        ScanTurn { _permits: [own, shared] }
+impl Default for ScanTurns {
+    fn default() -> ScanTurns {
+        ScanTurns { by_dir_and_principal: Lanes::new(1), by_dir: Lanes::new(TURNS_PER_DIR) }
     }
+}
 
-    fn queue(&self, key: Key, permits: usize) -> Arc<Semaphore> {
-        let mut queues = self.queues.lock();
-        queues.retain(|_, it| it.strong_count() > 0);
-        queues.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let queue = Arc::new(Semaphore::new(permits));
-            queues.insert(key, Arc::downgrade(&queue));
-            queue
-        })
+impl ScanTurns {
+    /// `dir` is the index of a log directory.
+    pub(crate) async fn take(&self, dir: usize, principal: &Arc<str>) -> ScanTurn {
+        let own = self.by_dir_and_principal.of(&(dir, Arc::clone(principal))).acquire_owned().await.ok();
+        let shared = self.by_dir.of(&dir).acquire_owned().await.ok();
+        ScanTurn { _permits: [own, shared] }
     }
 }
 

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod authorizer;
 pub(crate) mod config;
 pub mod java_regex;
+pub mod lanes;
 mod node_security;
 pub mod oauth;
 mod principal;

@@ -27,8 +27,8 @@ pub struct Caller {
 
 /// A missing right. It is logged only when it becomes the response, because a newer state may allow the request.
 pub(super) struct Denial {
-    operation: Operation,
-    scope: String,
+    pub(super) operation: Operation,
+    pub(super) scope: String,
     /// Stands for the subject in the response, if the request does not name it.
     description: Option<&'static str>,
 }

@@ -1,7 +1,7 @@
 //! Authorizes aliases. The caller's rights on the target are not enough for a change: the user who set the alias chose where it goes.
 
 use super::RestCall;
-use super::access::{Caller, DENIED};
+use super::access::{Caller, DENIED, Denial};
 use super::response::RestError;
 use crate::schema_registry::state::{
     AliasSetter, JsonObject, RegistryError, RegistryState, qualify, split_subject,
@@ -33,6 +33,18 @@ impl RestCall {
             "Subject {named} is an alias of subject {target}. Name that subject, or remove the alias"
         );
         Err(RegistryError::new(RegistryError::NOT_PERMITTED, escaped(&message)))
+    }
+
+    /// A user without rights on an alias gets the denial of any other subject, which reveals neither the alias nor its target.
+    pub(super) fn conceal_alias(&self, denial: Denial) -> Denial {
+        let named = self.named_subject();
+        let is_target = named != denial.scope
+            && self.registry.snapshot().is_some_and(|state| state.resolve_alias(&named) == denial.scope);
+        let rights = [denial.operation, Operation::Describe, Operation::DescribeConfigs];
+        if is_target && !rights.into_iter().any(|it| self.caller.may(it, &named)) {
+            return Denial::new(denial.operation, &named);
+        }
+        denial
     }
 
     /// Authorizes a change of `target`, which is the request's [`RestCall::subject`].

@@ -7,6 +7,7 @@ mod access;
 mod admission;
 mod alias;
 mod parser;
+mod purge;
 mod request;
 mod response;
 mod routes;
@@ -58,7 +59,7 @@ pub async fn handle(
     match response {
         Ok(response) => response,
         Err(RestError::Registry(error)) => error.into(),
-        Err(RestError::Denied(denial)) => call.caller.enforce(&denial).into(),
+        Err(RestError::Denied(denial)) => call.caller.enforce(&call.conceal_alias(denial)).into(),
     }
 }
 
@@ -112,14 +113,14 @@ impl RestCall {
     }
 
     async fn write(self: &Arc<Self>, command: Command) -> Result<RestResponse, RestError> {
-        let command = self.admit(command).await?;
+        let admission = self.admit(&command).await?;
         let is_registration = matches!(command, Command::Register { .. });
         let needs_printing = is_registration && self.request.print_style().is_some();
         let (call, (sender, receiver)) = (Arc::clone(self), oneshot::channel());
         // In its own task, so that a client cannot avoid the audit event by closing its connection.
         self.registry.env.tasks.spawn("schema registry write", async move {
             let change = describe_change(&command);
-            let result = call.registry.submit(&call.caller.principal, command).await;
+            let result = call.registry.submit(&call.tenant, command, admission).await;
             call.caller.audit_change(describe_result(&result).map(|suffix| change + &suffix));
             drop(sender.send(result));
         });

@@ -5,7 +5,7 @@ use serde_json::json;
 use self::Consistency::{Available, Current, Immutable, Stateless};
 use self::Cost::{Cheap, Expensive};
 use super::response::{HandlerResult, respond};
-use super::{RestCall, schemas, settings, subjects};
+use super::{RestCall, purge, schemas, settings, subjects};
 use crate::schema_format::SchemaType;
 use crate::schema_registry::state::{RegistryError, RegistryState};
 
@@ -80,10 +80,10 @@ static ROUTES: &[Route] = &[
     route("PUT", "config/{subject}", Stateless, Cheap, settings::set_config),
     route("DELETE", "config/{subject}", Stateless, Cheap, settings::delete_config),
     route("GET", "mode", Available, Cheap, settings::get_mode),
-    route("PUT", "mode", Stateless, Cheap, settings::set_mode),
+    route("PUT", "mode", Current, Cheap, purge::set_mode),
     route("DELETE", "mode", Current, Expensive, settings::delete_mode),
     route("GET", "mode/{subject}", Available, Cheap, settings::get_mode),
-    route("PUT", "mode/{subject}", Stateless, Cheap, settings::set_mode),
+    route("PUT", "mode/{subject}", Current, Cheap, purge::set_mode),
     route("DELETE", "mode/{subject}", Current, Expensive, settings::delete_mode),
     route("GET", "contexts", Current, Expensive, settings::list_contexts),
     route("DELETE", "contexts/{context}", Current, Cheap, settings::delete_context),

@@ -10,7 +10,7 @@ use super::response::{HandlerResult, RestError, respond, submit};
 use super::{BODY_BYTES_MAX, RestCall};
 use crate::schema_registry::state::{
     Command, Deleted, LATEST, Mode, Registration, RegistryError, RegistryState, SchemaRequest, SchemaVersion,
-    lookup, parse_version, test_compatibility,
+    lookup, parse_version, qualify, split_subject, test_compatibility,
 };
 use crate::security::acl::Operation;
 use crate::types::CollectBTree;
@@ -124,7 +124,10 @@ fn authorize_new_version(
         call.require_change(state, Operation::AlterConfigs, subject)?;
     }
     // Subjects share their ids, so a client that chooses one affects all of them. Some clients send 0 for none.
-    if request.id.is_some_and(|id| id > 0) || matches!(state.mode(subject, true), Ok(Mode::Import)) {
+    // While a context is imported, a subject that overrides the mode would take an id that the import still needs.
+    let is_importing = |scope: &str| matches!(state.mode(scope, true), Ok(Mode::Import));
+    let context = qualify(split_subject(subject).0, "");
+    if request.id.is_some_and(|id| id > 0) || is_importing(subject) || is_importing(&context) {
         call.caller.require(Operation::AlterConfigs, GLOBAL_SCOPE)?;
     }
     Ok(())

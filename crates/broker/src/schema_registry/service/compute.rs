@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::lanes::Lanes;
 use super::quotas::Tenant;
 use crate::env::Tasks;
 use crate::schema_registry::state::RegistryError;
+use crate::security::lanes::Lanes;
 
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -59,7 +59,7 @@ impl SharedQueue {
         tenant: &Tenant,
         job: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, RegistryError> {
-        let (lane, tenant) = (acquire(self.lanes.of(&tenant.principal)).await?, tenant.clone());
+        let (lane, tenant) = (acquire(self.lanes.of(tenant.principal.text())).await?, tenant.clone());
         let throttle = tenant.record_cpu_time(Duration::ZERO);
         if !throttle.is_zero() {
             sleep(throttle).await;

@@ -10,7 +10,6 @@ mod cache;
 mod catch_up;
 mod cluster;
 mod compute;
-mod lanes;
 mod log_read;
 mod outside_registry;
 mod quotas;
@@ -31,8 +30,9 @@ pub use self::cluster::RegistryCluster;
 use self::compute::{ComputeQueue, SharedQueue};
 pub(crate) use self::outside_registry::OUTSIDE_PROTOCOL_TYPE;
 pub(crate) use self::quotas::Tenant;
-use self::quotas::WriteThrottles;
+use self::quotas::{QuotaTurn, WriteThrottles};
 use self::submit::Submissions;
+pub(crate) use self::submit::{Admission, ShareCheck};
 pub use self::topic::SCHEMAS_TOPIC;
 use self::trusted_groups::TrustedGroups;
 use self::writer::Writer;
@@ -71,6 +71,8 @@ pub struct RegistryStatus {
     /// Commands that failed with a server error.
     pub failed_writes: u64,
     pub reloads: u64,
+    /// The records of the loaded log that replay has skipped.
+    pub skipped_records: u64,
     pub cache_bytes: usize,
 }
 
@@ -88,7 +90,7 @@ impl SchemaRegistry {
             reader: ReaderHandle::default(),
             submissions: Submissions::new(),
             writer: Writer::new(&env.tasks),
-            write_throttles: WriteThrottles::default(),
+            write_throttles: WriteThrottles::new(),
             request_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
             lookup_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
             produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),
@@ -135,12 +137,12 @@ impl SchemaRegistry {
         self.produce_queue.run(job).await
     }
 
-    /// Charges a write to the client's `producer_byte_rate`, after the throttle time of its earlier writes.
-    pub(crate) async fn charge_write(&self, tenant: &Tenant, bytes: usize) -> Result<(), RegistryError> {
+    /// Waits until the client's `producer_byte_rate` allows a write. Returns `None` if it has no such quota.
+    pub(crate) async fn wait_for_quota(&self, tenant: &Tenant) -> Result<Option<QuotaTurn>, RegistryError> {
         if !tenant.has_write_quota() {
-            return Ok(());
+            return Ok(None);
         }
-        self.write_throttles.charge(tenant, bytes).await
+        self.write_throttles.wait(tenant).await.map(Some)
     }
 
     pub(crate) fn cluster_id(&self) -> &str {
@@ -157,6 +159,7 @@ impl SchemaRegistry {
             writes: self.submissions.succeeded.get(),
             failed_writes: self.submissions.failed.get(),
             reloads: progress.reloads,
+            skipped_records: progress.skipped_records,
             cache_bytes: self.cache.bytes(),
         }
     }
@@ -167,7 +170,7 @@ impl SchemaRegistry {
             |data: Vec<u8>| SchemaLogResponse { data: data.into(), ..SchemaLogResponse::default() };
         let response = match request.operation {
             SchemaLogRequest::READ => self.serve_read(request).await,
-            SchemaLogRequest::WRITE => self.serve_write(request).await.map(with_data),
+            SchemaLogRequest::WRITE => self.serve_write(request).await,
             SchemaLogRequest::FIND_REGISTRY_GROUP => Ok(with_data(self.local_registry_group().await)),
             _ => Err(ErrorCode::InvalidRequest),
         };

@@ -13,8 +13,10 @@ use super::submit::invalid_json;
 use super::{SCHEMAS_TOPIC, SchemaRegistry};
 use crate::env::Tasks;
 use crate::replica::{Acks, Append, Partition, ProduceWaitSlot, Verification};
-use crate::schema::messages::schema_registry::SchemaLogRequest;
-use crate::schema_registry::state::{CommandResult, RegistryError, RegistryState, SchemaRecord, decide};
+use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
+use crate::schema_registry::state::{
+    CommandResult, RegistryError, RegistryState, SchemaRecord, decide, quota_bytes,
+};
 use crate::storage::validate::AppendOrigin;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, WriteBug};
 use crate::wire::records::BatchBuilder;
@@ -37,6 +39,12 @@ impl Writer {
     }
 }
 
+pub(super) struct Decision {
+    pub(super) batches: Vec<Vec<u8>>,
+    pub(super) result: CommandResult,
+    written_bytes: usize,
+}
+
 enum WriteError {
     /// The client gets this error.
     Command(RegistryError),
@@ -45,19 +53,23 @@ enum WriteError {
 }
 
 impl SchemaRegistry {
-    /// Returns the JSON of a `Result<CommandResult, RegistryError>`.
-    pub(super) async fn serve_write(&self, request: &SchemaLogRequest) -> Result<Vec<u8>, ErrorCode> {
+    /// The response's data is the JSON of a `Result<CommandResult, RegistryError>`.
+    pub(super) async fn serve_write(
+        &self,
+        request: &SchemaLogRequest,
+    ) -> Result<SchemaLogResponse, ErrorCode> {
         let wait = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        let result = match timeout(wait, Box::pin(self.write(request))).await.unwrap_or(Err(UNKNOWN_OUTCOME))
-        {
-            Ok(result) => Ok(result),
-            Err(WriteError::Command(error)) => Err(error),
-            Err(WriteError::Log(code)) => return Err(code),
-        };
-        Ok(serde_json::to_vec(&result).unwrap_or_default())
+        let (result, bytes) =
+            match timeout(wait, Box::pin(self.write(request))).await.unwrap_or(Err(UNKNOWN_OUTCOME)) {
+                Ok(decision) => (Ok(decision.result), decision.written_bytes),
+                Err(WriteError::Command(error)) => (Err(error), 0),
+                Err(WriteError::Log(code)) => return Err(code),
+            };
+        let data = serde_json::to_vec(&result).unwrap_or_default().into();
+        Ok(SchemaLogResponse { data, written_bytes: bytes as i64, ..SchemaLogResponse::default() })
     }
 
-    async fn write(&self, request: &SchemaLogRequest) -> Result<CommandResult, WriteError> {
+    async fn write(&self, request: &SchemaLogRequest) -> Result<Decision, WriteError> {
         let mut group_check = self.writer.turn.lock().await;
         let (partition, epoch) =
             (self.cluster.partition(request).map_err(WriteError::Log)?, request.leader_epoch);
@@ -81,10 +93,11 @@ impl SchemaRegistry {
             let state = self.state_at(&partition, log_end).await?;
             let batch_bytes_max = partition.settings().log.validate.max_message_bytes;
             let decision = self.decide_batches(state, request.command.clone(), batch_bytes_max);
-            let (batches, result) = decision.await.map_err(WriteError::Command)?;
+            let decision = decision.await.map_err(WriteError::Command)?;
             // A client may have produced to the topic meanwhile.
             if partition.try_log_offsets().map_err(WriteError::Log)?.1 == log_end {
-                return self.commit(&partition, epoch, log_end, &batches).await.map(|()| result);
+                self.commit(&partition, epoch, log_end, &decision.batches).await?;
+                return Ok(decision);
             }
         }
     }
@@ -109,12 +122,13 @@ impl SchemaRegistry {
         state: Arc<RegistryState>,
         command: Bytes,
         batch_bytes_max: usize,
-    ) -> Result<(Vec<Vec<u8>>, CommandResult), RegistryError> {
+    ) -> Result<Decision, RegistryError> {
         let (cache, now) = (Arc::clone(&self.cache), self.env.clock.now());
         let job = move || {
             let command = serde_json::from_slice(&command).map_err(invalid_json)?;
             let (records, result) = decide(&state, &command, &*cache, now)?;
-            Ok((pack(&records, now, batch_bytes_max)?, result))
+            let batches = pack(&records, now, batch_bytes_max)?;
+            Ok(Decision { batches, result, written_bytes: quota_bytes(&records) })
         };
         self.writer.decisions.run(job).await?
     }

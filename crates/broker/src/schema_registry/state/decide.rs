@@ -53,9 +53,8 @@ pub(crate) fn decide(
     Ok((writer.finish(), result))
 }
 
-/// What the records of `command` would count towards the registry's limit. A command that fails has none.
-pub(crate) fn written_bytes(state: &RegistryState, command: &Command, parser: &dyn SchemaParser) -> usize {
-    let (records, _) = decide(state, command, parser, 0).unwrap_or_default();
+/// What these records count towards a quota.
+pub(crate) fn quota_bytes(records: &[SchemaRecord]) -> usize {
     records
         .iter()
         .map(|it| it.key.len() + it.value.as_ref().map_or(0, |it| it.len() + RECORD_OVERHEAD_BYTES))

@@ -143,10 +143,11 @@ impl RecordWriter<'_> {
             return Ok(());
         };
         let message = format!(
-            "One or more references exist to version {} of subject {}. First delete the schema with id {}{}",
+            "One or more references exist to version {} of subject {}. First delete the schema with id {}{}{}",
             version.version,
             quoted(&version.subject),
             referrer.id,
+            if referrer.context() == version.context() { "" } else { " of another context" },
             if permanent { " permanently" } else { "" },
         );
         Err(RegistryError::new(RegistryError::STILL_REFERENCED, message))

@@ -170,3 +170,8 @@ pub(super) fn subject_key(key_type: &str, subject: &str) -> String {
 pub(super) fn redpanda_key(key: &str, seq: usize) -> String {
     key.replace('}', &format!(r#","seq":{seq},"node":0}}"#))
 }
+
+/// What `command` would count towards a quota.
+pub(super) fn written_bytes(state: &RegistryState, command: &Command, parser: &dyn SchemaParser) -> usize {
+    quota_bytes(&decide(state, command, parser, 0).unwrap().0)
+}

@@ -39,7 +39,7 @@ mod takeover_test;
 pub(crate) use bounded_json::BoundedJson;
 pub(crate) use command::*;
 pub(crate) use compatibility::test_compatibility;
-pub(crate) use decide::{decide, written_bytes};
+pub(crate) use decide::{decide, quota_bytes};
 pub use error::RegistryError;
 pub(crate) use query::Deleted;
 pub(crate) use references::SchemaParser;

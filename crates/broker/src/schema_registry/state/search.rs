@@ -1,5 +1,6 @@
 //! Finds the version that holds a request's schema. Another registry may have printed the stored text, so texts are compared by keys.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use twox_hash::XxHash3_64;
@@ -16,6 +17,8 @@ use crate::schema_format::{KeyLevel, Normalization, Search, SearchKey};
 
 /// The versions with the same words that a registration compares with its schema.
 const SIMILAR_VERSIONS_MAX: usize = 16;
+/// The text, with that of its references, that a look-up parses for namesakes. A user can create them, and each costs a parse.
+const NAMESAKE_BYTES_MAX: usize = 2 << 20;
 
 /// Searches `subject`, and then its namesakes in other contexts.
 pub(crate) fn lookup(
@@ -26,14 +29,21 @@ pub(crate) fn lookup(
     deleted: Deleted,
     parser: &dyn SchemaParser,
 ) -> Result<Arc<SchemaVersion>, RegistryError> {
-    let find_in = |subject: &str| -> Result<Arc<SchemaVersion>, RegistryError> {
-        state.version(subject, LATEST, deleted)?;
-        let search = Search { normalization: state.normalization(subject, normalize), is_lookup: true };
-        let found = Candidate::new(state, subject, request, search, parser)?.find(deleted, &|_| true)?;
-        found.ok_or_else(RegistryError::schema_not_found)
+    let namesake_bytes = Cell::new(0);
+    let find_in = |searched: &str| -> Result<Arc<SchemaVersion>, RegistryError> {
+        state.version(searched, LATEST, deleted)?;
+        let search = Search { normalization: state.normalization(searched, normalize), is_lookup: true };
+        let candidate = Candidate::new(state, searched, request, search, parser)?;
+        if searched != subject {
+            let references = state.resolve_references(searched, &candidate.references).unwrap_or_default();
+            let referenced_bytes: usize = references.iter().map(|it| it.text.len()).sum();
+            namesake_bytes.set(namesake_bytes.get() + candidate.text.len() + referenced_bytes);
+        }
+        candidate.find(deleted, &|_| true)?.ok_or_else(RegistryError::schema_not_found)
     };
     find_in(subject).or_else(|error| {
         let namesakes = state.namesakes(subject).take(SEARCHED_CONTEXTS_MAX);
+        let namesakes = namesakes.take_while(|_| namesake_bytes.get() < NAMESAKE_BYTES_MAX);
         let mut found = namesakes.filter(|_| error.status() == 404).filter_map(|it| find_in(it).ok());
         found.find(|it| state.resolves_to(subject, it)).ok_or_else(|| error.clone())
     })

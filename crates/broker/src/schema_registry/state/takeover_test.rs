@@ -166,3 +166,17 @@ fn an_import_is_not_normalized_and_modes_are_deleted_recursively() {
         [false, false, true, true]
     );
 }
+
+#[test]
+fn a_large_schema_is_looked_up_in_few_namesakes() {
+    let mut registry = TestRegistry::default();
+    for (context, fields) in ["a", "b", "c", "d"].into_iter().enumerate() {
+        // Equal ids in several contexts would hide the later ones.
+        let subject = format!(":.c{context}:s");
+        registry.set_mode(&subject, "IMPORT", false).unwrap();
+        registry.register(&subject, with_id(fields, context as i32 + 1)).unwrap();
+    }
+    let padded = |fields| json!({"schema": format!("{}{}", avro(fields)["schema"].as_str().unwrap(), " ".repeat(900_000))});
+    assert_eq!(registry.lookup("s", avro("d")), Ok(4));
+    assert_eq!([registry.lookup("s", padded("c")), registry.lookup("s", padded("d"))], [Ok(3), Err(40401)]);
+}

@@ -63,6 +63,8 @@ message! {
         delete_retention_ms: i64, [0+];
         // The batches of a read, the result of a command in JSON, or the id of a group.
         data: Bytes, [0+];
+        // What a command counts towards its sender's quota. Earlier releases do not report it.
+        written_bytes: i64, [0+], tag 0 [0+], default -1;
     }
 }
 

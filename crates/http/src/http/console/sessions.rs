@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::cookies::new_token;
 use crate::env::Seeds;
+use crate::security::lanes::Lanes;
 use crate::security::sasl::Login;
 use crate::types::Ms;
 
@@ -44,12 +45,17 @@ pub(super) struct Sessions {
     age_max: Duration,
     by_key: Mutex<BTreeMap<Key, Arc<Session>>>,
     /// By principal. A request in progress keeps its limit alive after the logout.
-    user_requests: Mutex<BTreeMap<Arc<str>, Weak<Semaphore>>>,
+    user_requests: Lanes,
 }
 
 impl Sessions {
     pub(super) fn new(idle_max: Duration, age_max: Duration) -> Sessions {
-        Sessions { idle_max, age_max, by_key: Mutex::default(), user_requests: Mutex::default() }
+        Sessions {
+            idle_max,
+            age_max,
+            by_key: Mutex::default(),
+            user_requests: Lanes::new(REQUESTS_PER_USER_MAX),
+        }
     }
 
     /// Returns the id of the new session. At a limit, it evicts the session that has been unused for longest.
@@ -65,22 +71,15 @@ impl Sessions {
             sessions.remove(&evicted);
         }
         let key = key_of(&id);
-        let requests =
-            [Arc::new(Semaphore::new(REQUESTS_PER_SESSION_MAX)), self.requests_of(login.principal.text())];
+        let requests = [
+            Arc::new(Semaphore::new(REQUESTS_PER_SESSION_MAX)),
+            self.user_requests.of(login.principal.text()),
+        ];
         sessions.insert(
             key,
             Arc::new(Session { login, csrf_token, requests, key, created, last_used: Mutex::new(created) }),
         );
         Ok(id)
-    }
-
-    fn requests_of(&self, principal: &Arc<str>) -> Arc<Semaphore> {
-        let mut limits = self.user_requests.lock();
-        limits.retain(|_, limit| limit.strong_count() > 0);
-        let limit = limits.get(principal).and_then(Weak::upgrade);
-        let limit = limit.unwrap_or_else(|| Arc::new(Semaphore::new(REQUESTS_PER_USER_MAX)));
-        limits.insert(Arc::clone(principal), Arc::downgrade(&limit));
-        limit
     }
 
     /// Finds a valid session, and counts that as its use.
