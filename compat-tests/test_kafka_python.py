@@ -20,8 +20,14 @@ def json_producer(broker, **more):
 
 def json_consumer(broker, *topics, **more):
     more = {"auto_offset_reset": "earliest", "consumer_timeout_ms": 15000, "group_id": None, **more}
-    return KafkaConsumer(*topics, bootstrap_servers=f"localhost:{broker.port}",
-                         value_deserializer=lambda raw: json.loads(raw) if raw is not None else None, **more)
+    consumer = KafkaConsumer(*topics, bootstrap_servers=f"localhost:{broker.port}",
+                             value_deserializer=lambda raw: json.loads(raw) if raw is not None else None, **more)
+    if more["group_id"]:
+        # A member that joins without the topic's metadata has to rejoin. kafka-python 3.0.12 drops the assignment of that
+        # second join if a poll times out between JoinGroup and SyncGroup, and then never receives a record.
+        for topic in topics:
+            until(f"the consumer has the metadata of {topic}", lambda topic=topic: consumer.partitions_for_topic(topic))
+    return consumer
 
 
 def take(consumer, count, seconds=60):
