@@ -247,19 +247,18 @@ impl<'a> Round<'a> {
         if let Err(error) = within(&client, self.limit, check_identity(&client, cluster_id, id)).await {
             return vec![Failure::of(Step::Connect, Some(id), &id.to_string(), &error)];
         }
-        let run = async |task: &Task| {
-            // A broker serves the requests of a connection in turn, so a step that hangs would fail the following ones too.
-            let own = self.repeated.is_some().then(|| self.client.sibling());
-            let client = own.as_ref().unwrap_or(&client);
-            within(client, self.limit, task.run(client, id))
-                .await
-                .unwrap_or_else(|error| task.fail(id, &error))
-        };
         let mut runs = Vec::new();
         for task in tasks {
-            runs.push(run(task));
+            runs.push(self.try_task(&client, id, task));
         }
         join_all(runs).await.into_iter().flatten().collect()
+    }
+
+    async fn try_task(&self, shared: &AdminClient, id: NodeId, task: &Task) -> Vec<Failure> {
+        // A broker serves the requests of a connection in turn, so a step that hangs would fail the following ones too.
+        let own = self.repeated.is_some().then(|| self.client.sibling());
+        let client = own.as_ref().unwrap_or(shared);
+        within(client, self.limit, task.run(client, id)).await.unwrap_or_else(|error| task.fail(id, &error))
     }
 }
 

@@ -172,7 +172,7 @@ async fn ask_coordinator(
     step: Step,
     keys: &[(String, String)],
 ) -> Result<BTreeMap<String, i16>, AdminError> {
-    let keys = keys.iter().map(|(_, key)| text(key));
+    let keys = keys.iter().map(|(_, key)| text(key)).collect::<Vec<_>>().into_iter();
     if step == Step::GroupCoordinator {
         let group = |id| OffsetFetchRequestGroup::default().with_group_id(id).with_topics(Some(Vec::new()));
         let request = OffsetFetchRequest::default().with_groups(keys.map(|key| group(key.into())).collect());
