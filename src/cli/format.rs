@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Args;
 use uuid::Uuid;
 
-use super::{CliError, Environment, read_config, releases, scram};
+use super::{CliError, Environment, hide_provider_values, read_config, releases, scram};
 use crate::config::BrokerConfig;
 use crate::config::directories::{
     DirectoryError, Ensemble, META_PROPERTIES, MetaProperties, new_directory_id,
@@ -115,7 +115,7 @@ pub(super) fn run(
     environment: &Environment,
     say: &mut dyn FnMut(String),
 ) -> Result<ExitCode, CliError> {
-    let (mut config, _) = read_config(env, &args.config, environment)?;
+    let (mut config, layers) = read_config(env, &args.config, environment)?;
     let mut features = Vec::new();
     for text in &args.feature {
         features.push(parse_feature(text).ok_or_else(|| {
@@ -139,8 +139,9 @@ pub(super) fn run(
         scram: args.add_scram.clone(),
         voters,
     };
-    leave_failed_out(&*env.disk, &mut config, say);
-    format(env, &config, &options, say)?;
+    let provided = layers.provider_values();
+    leave_failed_out(&*env.disk, &mut config, &mut |line| say(provided.hide(&line)));
+    format(env, &config, &options, say).map_err(|error| hide_provider_values(error, provided))?;
     Ok(ExitCode::SUCCESS)
 }
 

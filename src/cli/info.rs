@@ -13,7 +13,7 @@ pub(super) fn run(
     environment: &Environment,
     say: &mut dyn FnMut(String),
 ) -> Result<ExitCode, CliError> {
-    let (config, _) = read_config(env, config, environment)?;
+    let (config, layers) = read_config(env, config, environment)?;
     let (mut found, mut problems, mut first) = (Vec::new(), Vec::new(), None::<MetaProperties>);
     for dir in config.all_directories() {
         let shown = dir.display();
@@ -46,6 +46,7 @@ pub(super) fn run(
         say(format!("Found metadata: {{{meta}}}"));
         say(String::new());
     }
+    let problems: Vec<String> = problems.iter().map(|it| layers.provider_values().hide(it)).collect();
     list(say, plural("Found problem:", "Found problems:", &problems), &problems);
     Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -220,6 +220,20 @@ fn use_a_delegation_token(admin: &mut Client) -> Bytes {
     token.hmac
 }
 
+#[test]
+fn no_command_prints_a_secret_that_is_in_the_wrong_setting() {
+    for setting in ["log.dirs=/dev/null/${env:SECRET_KEY}", "inter.broker.listener.name=${env:SECRET_KEY}"] {
+        let machine = Machine::new();
+        let text = format!("{}\n{setting}", properties(machine.0.path()));
+        std::fs::write(machine.path("server.properties"), text).unwrap();
+        for arguments in [&["format", "--cluster-id", "5L6g3nShT-eMCtK--X86sw"][..], &["info"], &["start"]] {
+            assert!(!machine.command(arguments).status().unwrap().success());
+        }
+        let output = machine.output();
+        assert!(output.contains("${env:SECRET_KEY}") && !output.contains(MARK), "{output}");
+    }
+}
+
 /// CVE-2026-33558 (keys 33, 36, 38 to 41, 44 and 51) and CVE-2023-24619 (the output of commands).
 #[test]
 fn secrets_appear_in_no_output_and_their_files_are_private() {

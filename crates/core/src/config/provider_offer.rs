@@ -3,9 +3,13 @@
 //! A provider's allow-list says which values it reads, but not what they are for. A client that could put any of them into any setting
 //! would read it from the listener's certificate, or test guesses against it. The errors here never contain the value.
 
-use super::Props;
+use std::path::{Component, Path};
+
 use super::alter::Resource;
 use super::property::split_list;
+use super::providers::is_whole_reference;
+use super::{Props, broker};
+use crate::env::Disk;
 
 /// The parameter of a provider that lists the dynamic settings that may use it.
 pub(super) const SETTINGS_PARAMETER: &str = "dynamic.settings";
@@ -15,6 +19,8 @@ const CERTIFICATES: [&str; 2] = ["ssl.keystore.certificate.chain", "ssl.truststo
 const STORE_TYPES: [&str; 2] = ["ssl.keystore.type", "ssl.truststore.type"];
 /// They often have the same value, so they count as one setting.
 const STORE_PASSWORDS: [&str; 3] = ["ssl.key.password", "ssl.keystore.password", "ssl.truststore.password"];
+/// The settings that name where the node stores what clients send.
+const CLIENT_DATA: [&str; 4] = ["log.dirs", "log.dir", "metadata.log.dir", "audit.log.path"];
 
 /// A dynamic setting that has a reference.
 pub(super) struct DynamicSetting<'a> {
@@ -22,8 +28,8 @@ pub(super) struct DynamicSetting<'a> {
     pub(super) key: &'a str,
     /// Whether the value is one reference and nothing else.
     pub(super) is_whole_reference: bool,
-    /// Whether the client has supplied the text of the listener's private key.
-    pub(super) has_literal_key: bool,
+    /// The result of [`opens_client_store`].
+    pub(super) opens_client_store: bool,
 }
 
 impl DynamicSetting<'_> {
@@ -68,8 +74,7 @@ impl DynamicSetting<'_> {
             return Ok(());
         }
         // Whether its own encrypted key loads would tell a client whether it has guessed the value.
-        let is_guessable = self.has_literal_key && STORE_PASSWORDS.contains(&name);
-        if is_guessable || uses().any(is_secret) {
+        if self.opens_client_store || uses().any(is_secret) {
             return Err(format!(
                 "the broker's own configuration does not offer this value for this setting. List the setting in \
                  config.providers.<name>.param.{SETTINGS_PARAMETER}"
@@ -79,9 +84,43 @@ impl DynamicSetting<'_> {
     }
 }
 
-/// The key of the inline private key of the listener that `key` belongs to.
-pub(super) fn private_key_beside(key: &str) -> String {
-    format!("{}{PRIVATE_KEY}", key.strip_suffix(unprefixed(key)).unwrap_or_default())
+/// True if `key` is the password of a store whose content a client may have chosen with the dynamic settings `stated`.
+/// `resolved` has their resolved locations. Blocks.
+pub(super) fn opens_client_store(
+    key: &str,
+    stated: &Props,
+    resolved: &Props,
+    file: &Props,
+    disk: &dyn Disk,
+) -> bool {
+    let name = unprefixed(key);
+    let prefix = key.strip_suffix(name).unwrap_or_default();
+    let beside = |layer: &Props, name: &str| {
+        layer.get(&format!("{prefix}{name}")).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
+    };
+    let is_client_file =
+        |name: &str| beside(resolved, name).is_some_and(|it| may_hold_client_data(&it, file, disk));
+    match name {
+        "ssl.truststore.password" => is_client_file("ssl.truststore.location"),
+        _ if STORE_PASSWORDS.contains(&name) => {
+            beside(stated, PRIVATE_KEY).is_some_and(|it| !is_whole_reference(&it))
+                || is_client_file("ssl.keystore.location")
+        }
+        _ => false,
+    }
+}
+
+/// A log segment with a PEM record is a valid key store. A missing file may become one later, and so may a file descriptor.
+fn may_hold_client_data(location: &str, file: &Props, disk: &dyn Disk) -> bool {
+    let path = Path::new(location);
+    let Ok(real) = disk.canonicalize(path) else { return true };
+    let is_indirect = |it: Component<'_>| it == Component::ParentDir || it.as_os_str() == "fd";
+    let values = CLIENT_DATA.into_iter().filter_map(|key| {
+        file.get(key).map(String::as_str).or_else(|| broker::property(key)?.default_text())
+    });
+    let mut roots = values.flat_map(split_list).filter(|it| !it.is_empty());
+    path.components().any(is_indirect)
+        || roots.any(|root| disk.canonicalize(Path::new(&root)).is_ok_and(|root| real.starts_with(root)))
 }
 
 fn unprefixed(key: &str) -> &str {

@@ -57,11 +57,12 @@ impl ProviderValues {
 }
 
 impl Resolved {
-    /// An error quotes the whole value or one member of a list, either unchanged or shortened to one line.
+    /// An error quotes the whole value or one member of a list, unchanged or shortened to one line. Listener names are in upper case.
     fn hide(&self, mut message: String) -> String {
         let stated = one_line(self.stated.trim());
         let whole = [self.value.clone(), self.value.trim().to_owned()];
-        for text in whole.into_iter().chain(split_list(&self.value)) {
+        let texts = whole.into_iter().chain(split_list(&self.value));
+        for text in texts.flat_map(|it| [it.to_uppercase(), it]) {
             if text.len() >= HIDDEN_BYTES_MIN && !self.stated.contains(&text) {
                 message = message.replace(&text, &stated).replace(&one_line(&text), &stated);
             }
@@ -87,7 +88,7 @@ mod tests {
             (keys[3], "1000"),
         ]);
         let values = ProviderValues::between(&stated, &resolved);
-        for quoted in [long.clone(), one_line(long.trim()), "/marked/b".to_owned()] {
+        for quoted in [long.clone(), one_line(long.trim()), "/marked/b".to_owned(), "/MARKED/B".to_owned()] {
             assert_eq!(values.hide(&format!("cannot read {quoted}: 1000")), "cannot read ${env:A}: 1000");
         }
         assert_eq!(values.hide_setting(keys[0], "/marked/b".to_owned()), "/marked/b");

@@ -91,6 +91,11 @@ pub(super) fn has_reference(value: &str) -> bool {
     references(value).next().is_some()
 }
 
+/// True if `value` is one reference and nothing else.
+pub(super) fn is_whole_reference(value: &str) -> bool {
+    references(value).next().is_some_and(|it| value[it.start..it.end] == *value.trim())
+}
+
 /// Resolves the values of the file. As in Kafka, a reference stays as it is if its provider is unknown or has no value for it.
 pub(super) fn resolve_file(props: &mut Props, outside: &Outside<'_>) -> Result<(), FileError> {
     let mut providers = BTreeMap::new();
@@ -138,14 +143,16 @@ pub(super) fn resolve_dynamic(
     failures: &mut Vec<(String, ConfigError)>,
 ) -> Props {
     let (mut resolved, mut budget) = (layer.clone(), DYNAMIC_REFERENCES_MAX);
-    for (key, value) in layer.iter().filter(|(key, value)| is_resolved_dynamically(key, value)) {
+    let mut with_references: Vec<_> =
+        layer.iter().filter(|(key, value)| is_resolved_dynamically(key, value)).collect();
+    // Whether a password is offered depends on the resolved location of its store.
+    with_references.sort_by_key(|(key, _)| key.ends_with("password"));
+    for (key, value) in with_references {
         let mut bytes = value.len();
-        let private_key = layer.get(&provider_offer::private_key_beside(key));
         let setting = DynamicSetting {
             key,
-            is_whole_reference: references(value).any(|it| value[it.start..it.end] == *value.trim())
-                && references(value).nth(1).is_none(),
-            has_literal_key: private_key.is_some_and(|it| !it.trim().is_empty() && !has_reference(it)),
+            is_whole_reference: is_whole_reference(value),
+            opens_client_store: provider_offer::opens_client_store(key, layer, &resolved, file, outside.disk),
         };
         let value = substitute(value, |reference| {
             let too_many =

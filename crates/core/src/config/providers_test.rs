@@ -201,3 +201,21 @@ fn a_secret_resolves_only_in_the_settings_that_it_is_offered_for() {
     ];
     assert!(!resolves(&[(list, "")], "ssl.key.password", &declared), "a client cannot extend the offer");
 }
+
+#[test]
+fn a_password_that_is_not_offered_opens_no_file_that_a_client_can_write() {
+    let machine = Machine::new();
+    let resolves = |location: &str, listed: &[(&str, &str)]| {
+        let mut file = machine.providers(RESTRICTED);
+        file.extend(props(&[("log.dirs", &machine.expand("/no/such/directory,@/allowed-not"))]));
+        file.extend(props(listed));
+        let dynamic = props(&[("listener.name.ssl.ssl.keystore.location", &machine.expand(location))]);
+        machine.resolve_dynamic(file, dynamic, ALLOWED[0]).is_ok()
+    };
+    let listed = ("config.providers.env.param.dynamic.settings", "ssl.keystore.password");
+    assert!(resolves("@/allowed/plain", &[]));
+    for location in ["@/allowed-not/plain", "@/allowed/link", "@/missing", "/dev/fd/1"] {
+        assert!(!resolves(location, &[]), "{location}");
+        assert!(resolves(location, &[listed]));
+    }
+}
