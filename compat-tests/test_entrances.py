@@ -177,16 +177,10 @@ def configure(cluster, node):
     node.properties |= {
         "listeners": listeners,
         "advertised.listeners": listeners,
-        "ssl.keystore.type": "PEM",
-        "ssl.keystore.location": cluster.ca.issue(f"node-{node.port}.pem", "node", "IP:127.0.0.1"),
-        "ssl.truststore.type": "PEM",
-        "ssl.truststore.location": truststore(cluster, "ca", "old"),
-        "ssl.client.auth": "requested",
         "listener.name.client.ssl.client.auth": "required",
         "listener.name.client.ssl.principal.mapping.rules": "RULE:^CN=app-(.+)$/$1/",
         "sasl.enabled.mechanisms": "PLAIN",
         "listener.name.users.plain.sasl.jaas.config": f'{PLAIN_MODULE} user_alice="alice-secret";',
-        "http.security.protocol": "SSL",
         "http.trusted.proxies": "127.0.0.1",
         "schema.registry.security.protocol": "SSL",
     }
@@ -224,7 +218,15 @@ def cluster(request):
     for node in made.nodes[1:]:
         configure(made, node)
     for node in made.nodes:
-        node.properties["audit.log.path"] = node.dir / "audit.log"
+        node.properties |= {
+            "audit.log.path": node.dir / "audit.log",
+            "ssl.keystore.type": "PEM",
+            "ssl.keystore.location": made.ca.issue(f"node-{node.port}.pem", "node", "IP:127.0.0.1"),
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": truststore(made, "ca", "old"),
+            "ssl.client.auth": "requested",
+            "http.security.protocol": "SSL",
+        }
         node.write_config()
     made.start()
     internal = f"127.0.0.1:{made.node(2).internal.port}"
@@ -270,7 +272,9 @@ def test_mapping(cluster, entrance):
 
 @each_entrance
 def test_deny(cluster, entrance):
-    assert not entrance.admits(new_user(cluster, f"denied-{entrance.name}"))
+    user = new_user(cluster, f"denied-{entrance.name}")
+    assert not entrance.admits(user)
+    until("the DENY is the cause", lambda: events(cluster, event="authorization", principal=f"User:{user.name}", result="denied"))
 
 
 @each_entrance
@@ -291,8 +295,7 @@ def test_quota(cluster, entrance):
     user = new_user(cluster, f"limited-{entrance.name}")
 
     def is_throttled(node):
-        scheme = "https" if "http.security.protocol" in node.properties else "http"
-        text = get(f"{scheme}://{node.properties['http.listener']}/metrics", tls=cluster.anonymous_tls).body
+        text = get(f"https://{node.properties['http.listener']}/metrics", tls=cluster.anonymous_tls).body
         return any(value > 0 for _, value in samples(text, f"kafka_server_{entrance.quota}_throttle_time", user=user.name))
 
     if entrance.quota == "produce":
@@ -358,6 +361,7 @@ def test_the_table_has_every_entrance(cluster):
     assert addresses == {"http.listener", "schema.registry.listener"}
     ports = {node.port, node.users.port, node.internal.port, *(int(node.properties[it].rpartition(":")[2]) for it in addresses)}
     assert listening_ports(node) == ports
+    assert listening_ports(cluster.node(1)) == {cluster.node(1).controller_port, Browser(cluster.node(1)).address[1]}
     # Code that opens a port, or gives requests a principal.
     entrance = re.compile(r"ConnectionInfo::(new|secured|of_\w+)\(|\.of_forwarded\(|= (rest::)?Caller \{|HttpService \{|\.listen(_at_once)?\(")
     found = {str(path.relative_to(crates)) for crate in ("broker", "http", "node") for path in (crates / crate).rglob("*.rs")

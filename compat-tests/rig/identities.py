@@ -68,10 +68,10 @@ class TokenIssuer:
         key = {"kty": "RSA", "kid": "one", "use": "sig", "alg": "RS256", "n": _base64url(bytes.fromhex(modulus)), "e": "AQAB"}
         self.jwks.write_text(json.dumps({"keys": [key]}))
 
-    def issue(self, file: str, subject: str, expires_in_seconds: int) -> Path:
-        """Returns a file with a JWT."""
+    def issue(self, file: str, subject: str, expires_in_seconds: int, **more: str) -> Path:
+        """Returns a file with a JWT. `more` adds or replaces claims."""
         expiry = int(time.time()) + expires_in_seconds
-        claims = {"iss": self.ISSUER, "aud": self.AUDIENCE, "sub": subject, "iat": expiry - 7200, "exp": expiry}
+        claims = {"iss": self.ISSUER, "aud": self.AUDIENCE, "sub": subject, "iat": expiry - 7200, "exp": expiry, **more}
         signed = ".".join(_base64url(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "one", "typ": "JWT"}, claims))
         signature = _openssl(self.directory, "dgst", "-sha256", "-sign", "issuer.key", stdin=signed.encode())
         path = self.directory / file

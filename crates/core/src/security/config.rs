@@ -26,19 +26,26 @@ pub struct ListenerConfig {
     listener: Arc<str>,
     /// The most specific first; the last one is empty.
     prefixes: Vec<String>,
+    /// A key, and the setting of another listener that it takes before the one without a prefix.
+    borrowed: Option<(&'static str, String)>,
 }
 
 impl ListenerConfig {
     pub fn new(layers: Arc<Layers>, listener: &str) -> ListenerConfig {
         let prefixes = vec![format!("listener.name.{}.", listener.to_ascii_lowercase()), String::new()];
-        ListenerConfig { layers, listener: listener.into(), prefixes }
+        ListenerConfig { layers, listener: listener.into(), prefixes, borrowed: None }
     }
 
     /// The settings of one SASL mechanism on this listener.
     pub(crate) fn of_mechanism(&self, mechanism: &str) -> ListenerConfig {
         let mut config = ListenerConfig::new(Arc::clone(&self.layers), &self.listener);
         config.prefixes.insert(0, format!("{}{}.", config.prefixes[0], mechanism.to_ascii_lowercase()));
-        config
+        ListenerConfig { borrowed: self.borrowed.clone(), ..config }
+    }
+
+    /// The same with the value that `other` has for `key`, unless this listener sets it with its own prefix.
+    pub(crate) fn borrowing(self, key: &'static str, other: &ListenerConfig) -> ListenerConfig {
+        ListenerConfig { borrowed: other.explicit(key).map(|(full, _)| (key, full)), ..self }
     }
 
     pub(crate) fn layers(&self) -> &Arc<Layers> {
@@ -52,7 +59,10 @@ impl ListenerConfig {
     /// The full key that sets `key`, and its value. `None` where the default applies.
     pub fn explicit(&self, key: &str) -> Option<(String, &str)> {
         self.prefixes.iter().find_map(|prefix| {
-            let full = format!("{prefix}{key}");
+            let full = match &self.borrowed {
+                Some((name, full)) if prefix.is_empty() && *name == key => full.clone(),
+                _ => format!("{prefix}{key}"),
+            };
             let (value, _) = self.layers.lookup(&full)?;
             Some((full, value.trim()))
         })

@@ -22,6 +22,8 @@ const TOKEN_KEYS: [&str; 4] = [
 pub(super) struct ClientListeners {
     /// In the order of `listeners`.
     pub(super) all: Vec<ListenerSecurity>,
+    /// Where clients with a certificate connect if no client listener checks one.
+    inter_broker: Option<ListenerSecurity>,
     /// The node's own configuration. SASL settings do not change while it runs.
     file: Layers,
 }
@@ -50,7 +52,9 @@ impl ClientListeners {
             |name: &&str| config.broker_listeners.len() == 1 || *name != config.inter_broker_listener_name;
         let names = config.broker_listeners.iter().map(|it| it.listener.as_str()).filter(is_for_clients);
         let all = names.filter_map(|name| security.listeners.get(name)).cloned().collect();
-        ClientListeners { all, file: file.clone() }
+        let inter_broker = security.listeners.get(config.inter_broker_listener_name.as_str());
+        let inter_broker = inter_broker.filter(|it| config.is_broker && it.sasl.is_none()).cloned();
+        ClientListeners { all, inter_broker, file: file.clone() }
     }
 
     /// The listeners whose CAs the handshake of the HTTP listener `own` also accepts.
@@ -67,8 +71,15 @@ impl ClientListeners {
             trust: &|| own.verify(certificate),
             principal: own.principal_of(certificate),
         };
+        // Beside SASL clients, the inter-broker listener may well have a CA and rules for nodes only, so it rejects nothing then.
+        let has_sasl_clients = self.all.iter().any(|it| it.sasl.is_some());
+        let substitute = self.inter_broker.as_ref().filter(|_| verdicts.iter().all(Option::is_none));
+        let substitute = substitute
+            .and_then(|it| Verdict::of(it, certificate))
+            .filter(|it| !has_sasl_clients || it.accepts());
+        let deciding: Vec<&Verdict> = verdicts.iter().flatten().chain(&substitute).collect();
         CertificateIdentity {
-            principal: choose_principal(own_verdict, &Vec::from_iter(verdicts.iter().flatten())),
+            principal: choose_principal(own_verdict, &deciding),
             is_accepted: verdicts.iter().map(|it| it.as_ref().is_some_and(Verdict::accepts)).collect(),
         }
     }

@@ -27,14 +27,20 @@ fn is_cluster_secured(broker: &Broker, security: &NodeSecurity) -> bool {
     is_secured(&broker.config, security) || (!broker.config.is_broker && brokers_are_secured())
 }
 
-/// A controller has no client listeners, so it goes by those of the brokers.
-fn clients_use_sasl(broker: &Broker, authenticator: &Authenticator) -> bool {
+/// True if the node is only a controller, and a broker has a listener with `protocol`. The controller cannot see that listener's settings.
+fn has_remote_listener(broker: &Broker, protocol: SecurityProtocol) -> bool {
     if broker.config.is_broker {
-        return authenticator.client_listeners.all.iter().any(|it| it.sasl.is_some());
+        return false;
     }
-    let (image, with_sasl) =
-        (broker.image(), [SecurityProtocol::SaslPlaintext as i16, SecurityProtocol::SaslSsl as i16]);
-    image.brokers().iter().flat_map(|it| &it.endpoints).any(|it| with_sasl.contains(&it.security_protocol))
+    let image = broker.image();
+    let mut endpoints = image.brokers().iter().flat_map(|it| &it.endpoints);
+    endpoints.any(|it| it.security_protocol == protocol as i16)
+}
+
+fn clients_use_sasl(broker: &Broker, authenticator: &Authenticator) -> bool {
+    authenticator.client_listeners.all.iter().any(|it| it.sasl.is_some())
+        || has_remote_listener(broker, SecurityProtocol::SaslPlaintext)
+        || has_remote_listener(broker, SecurityProtocol::SaslSsl)
 }
 
 fn has_own_setting(broker: &Broker, listener: &str, key: &str) -> bool {
@@ -60,9 +66,10 @@ impl LoginMethods {
         // settings can allow that: those that it inherits were written for other listeners.
         let listeners = || authenticator.client_listeners.all.iter();
         let sets_client_auth = has_own_setting(broker, name, "ssl.client.auth");
-        let accepts_password_alone = sets_client_auth
-            || has_own_setting(broker, name, "sasl.enabled.mechanisms")
-            || !listeners().any(|it| it.sasl.is_some() && requires_certificate(it));
+        let may_need_both = listeners().any(|it| it.sasl.is_some() && requires_certificate(it))
+            || has_remote_listener(broker, SecurityProtocol::SaslSsl);
+        let accepts_password_alone =
+            sets_client_auth || has_own_setting(broker, name, "sasl.enabled.mechanisms") || !may_need_both;
         if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
             return LoginMethods { servers: vec![server], certificate: None };
         }
@@ -77,7 +84,13 @@ impl LoginMethods {
         let servers = reachable().filter_map(|it| it.sasl.clone()).collect();
         let accepts_certificate = reachable().any(|it| it.sasl.is_none() && requires_certificate(it))
             || (accepts_http_users && (sets_client_auth || !clients_use_sasl(broker, authenticator)));
-        let identity = client.certificate.as_ref().filter(|_| http.sasl.is_none() && accepts_certificate);
+        // With inherited settings, a controller would skip the mapping rules of the brokers, and trust a CA that they have removed.
+        let can_identify = !has_remote_listener(broker, SecurityProtocol::Ssl)
+            || http.tls.as_ref().is_some_and(|it| it.has_own_truststore() && it.has_own_principal_rules());
+        let identity = client
+            .certificate
+            .as_ref()
+            .filter(|_| http.sasl.is_none() && accepts_certificate && can_identify);
         LoginMethods { servers, certificate: identity.and_then(|it| it.principal.clone().ok()) }
     }
 
@@ -85,7 +98,7 @@ impl LoginMethods {
     pub(super) fn still_allow(&self, login: &Login) -> bool {
         match login.is_by_certificate() {
             true => self.certificate.as_ref() == Some(&login.principal),
-            false => !self.servers.is_empty(),
+            false => self.servers.iter().flat_map(|it| it.mechanisms()).any(|it| it == login.mechanism),
         }
     }
 

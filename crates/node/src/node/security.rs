@@ -20,6 +20,7 @@ use crate::quorum::Publisher;
 use crate::schema::metadata::MetadataRecord;
 use crate::security::audit::AuditLog;
 use crate::security::authorizer::Authorizer;
+use crate::security::oauth::with_subject_claim_of;
 use crate::security::quota::ClientQuotas;
 use crate::security::sasl::mechanism::ClientMechanism;
 use crate::security::sasl::{self, SaslServer};
@@ -120,20 +121,23 @@ async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeErro
         config.controller_listener_names.first().map(String::as_str).filter(|_| !config.is_alone());
     let broker_listener = Some(config.inter_broker_listener_name.as_str()).filter(|_| config.is_broker);
 
-    let mut listeners = BTreeMap::new();
+    let mut listeners = BTreeMap::<Arc<str>, ListenerSecurity>::new();
     for name in config.listeners.iter().map(|endpoint| endpoint.listener.as_str()).chain(controller_listener)
     {
         if !listeners.contains_key(name) {
             let connects = [controller_listener, broker_listener].contains(&Some(name));
             let accepts = config.listeners.iter().any(|endpoint| endpoint.listener == name);
-            listeners.insert(
-                Arc::<str>::from(name),
-                builder.listener(name, protocol_of(setup, name), accepts, connects).await?,
-            );
+            let listener = builder.listener(name, protocol_of(setup, name), accepts, connects, &[]).await?;
+            listeners.insert(Arc::<str>::from(name), listener);
         }
     }
+    let mut with_tokens: Vec<&str> = config.broker_listeners.iter().map(|it| it.listener.as_str()).collect();
+    with_tokens.retain(|name| listeners[*name].sasl.as_ref().is_some_and(|it| it.accepts_token()));
+    with_tokens.sort_by_key(|name| Some(*name) == broker_listener);
+    let with_tokens: Vec<ListenerConfig> =
+        with_tokens.into_iter().map(|name| ListenerConfig::new(Arc::clone(&builder.layers), name)).collect();
     for (name, protocol) in super::monitoring::http_protocols(setup)? {
-        listeners.insert(name.into(), builder.listener(name, protocol, true, false).await?);
+        listeners.insert(name.into(), builder.listener(name, protocol, true, false, &with_tokens).await?);
     }
     let (to_controllers, controller_login) =
         builder.connector(controller_listener, &listeners, "sasl.mechanism.controller.protocol").await?;
@@ -152,14 +156,16 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    /// `followed` are the listeners from which this one takes the subject claim of tokens.
     async fn listener(
         &mut self,
         name: &str,
         protocol: SecurityProtocol,
         accepts: bool,
         connects: bool,
+        followed: &[ListenerConfig],
     ) -> Result<ListenerSecurity, NodeError> {
-        let config = ListenerConfig::new(Arc::clone(&self.layers), name);
+        let config = with_subject_claim_of(ListenerConfig::new(Arc::clone(&self.layers), name), followed);
         let mut listener = ListenerSecurity::default();
         if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
             let failed = |error| self.tls.start_error(name, error);

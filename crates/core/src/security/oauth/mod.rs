@@ -20,6 +20,7 @@ mod validator;
 
 use std::sync::Arc;
 
+pub use self::validator::with_subject_claim_of;
 use super::sasl::mechanism::{ClientMechanism, JaasOptions, ServerMechanism};
 use super::{ListenerConfig, SecurityConfigError};
 use crate::config::property::one_line;

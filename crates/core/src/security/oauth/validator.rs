@@ -12,6 +12,21 @@ use crate::types::Ms;
 
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const SUBJECT_CLAIM: &str = "sasl.oauthbearer.sub.claim.name";
+
+/// Gives the HTTP listener `own` the subject claim of the first of `listeners` that accepts the same issuer. A user would otherwise get
+/// another principal, and escape a DENY, wherever the HTTP listener has its own audience or key set.
+pub fn with_subject_claim_of(own: ListenerConfig, listeners: &[ListenerConfig]) -> ListenerConfig {
+    let of_tokens = |config: &ListenerConfig| config.of_mechanism("OAUTHBEARER");
+    let issuer = of_tokens(&own).text(ISSUER).map(str::to_owned);
+    let has_same_issuer = |other: &ListenerConfig| {
+        issuer.as_deref().zip(other.text(ISSUER)).is_none_or(|(own, other)| own == other)
+    };
+    match listeners.iter().map(of_tokens).find(has_same_issuer) {
+        Some(other) => own.borrowing(SUBJECT_CLAIM, &other),
+        None => own,
+    }
+}
 
 /// What a listener requires of a token's claims.
 pub(super) struct ClaimRules {
@@ -65,7 +80,7 @@ impl ClaimRules {
             audiences,
             issuer,
             clock_skew_ms: skew_seconds.saturating_mul(1000),
-            subject_claim: claim_name("sasl.oauthbearer.sub.claim.name")?,
+            subject_claim: claim_name(SUBJECT_CLAIM)?,
             scope_claim: claim_name("sasl.oauthbearer.scope.claim.name")?,
         })
     }

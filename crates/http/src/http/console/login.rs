@@ -31,7 +31,8 @@ const NO_METHOD: &str = "This cluster is secured, but the console has no way to 
                          listener.name.http.ssl.client.auth. With an authorizer, http.security.protocol=SASL_SSL with \
                          listener.name.http.sasl.enabled.mechanisms works too.";
 const NO_METHOD_ON_CONTROLLER: &str = "This node is only a controller, and has no client listener whose users could log in. Open \
-                                       /console on the HTTP listener of a broker.";
+                                       /console on the HTTP listener of a broker. To log in here, set the trust store and the mapping \
+                                       rules, or the SASL mechanisms, with the prefix listener.name.http.";
 
 /// What the login page shows.
 pub(super) struct LoginView {
