@@ -205,6 +205,7 @@ pub(crate) fn maven_class_path(name: &str) -> Result<String, String> {
 fn java() -> Result<(), String> {
     let (jars, classes) = (kafka_class_path()?, compat().join("java-classes"));
     build_java_messages()?;
+    build_java_serializers()?;
     let programs = ["Tools", "ShareClient", "StreamsApp", "GroupConsumers", "SequenceProducer"]
         .map(|name| format!("compat-tests/java/{name}.java"));
     let made_from: Vec<PathBuf> =
@@ -213,6 +214,19 @@ fn java() -> Result<(), String> {
         std::fs::create_dir_all(&classes).map_err(|e| e.to_string())?;
         let mut compile = command("javac", &["-nowarn", "-d", &classes.to_string_lossy(), "-cp", &jars]);
         compile.args(&programs);
+        quietly(compile).map(|_| ())
+    })
+}
+
+/// Compiles the program that `compat-tests/test_schema_java.py` runs. Its libraries conflict with Kafka's, so it has its own class path.
+fn build_java_serializers() -> Result<(), String> {
+    let (jars, classes) = (maven_class_path("java-serializers")?, compat().join("java-serializers-classes"));
+    let inputs = ["pom.xml", "ConfluentApi.java", "Serializers.java"]
+        .map(|name| Path::new("compat-tests/java-serializers").join(name));
+    once("java-serializers-classes", &inputs, &classes, || {
+        std::fs::create_dir_all(&classes).map_err(|e| e.to_string())?;
+        let mut compile = command("javac", &["-nowarn", "-d", &classes.to_string_lossy(), "-cp", &jars]);
+        compile.args(&inputs[1..]);
         quietly(compile).map(|_| ())
     })
 }
