@@ -63,7 +63,7 @@ codes! {
         "Resolve the error, then start the node.";
     NoActiveController = "NO_ACTIVE_CONTROLLER", Problem, Some("no-active-controller"),
         "No active controller responds, so no leader is elected and no ISR changes",
-        "Start a majority of the controllers, and check that they can reach each other.";
+        "If the evidence names no cause, start any controller that has stopped, and check that a majority can reach each other.";
     ControllerAddressWrong = "CONTROLLER_ADDRESS_WRONG", Problem, Some("controller-addresses-changed"),
         "Controllers have moved, or their addresses lead to other nodes",
         "Correct the addresses or their DNS records.";
