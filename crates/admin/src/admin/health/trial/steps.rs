@@ -174,8 +174,10 @@ async fn ask_coordinator(
 ) -> Result<BTreeMap<String, i16>, AdminError> {
     let keys = keys.iter().map(|(_, key)| text(key)).collect::<Vec<_>>().into_iter();
     if step == Step::GroupCoordinator {
-        let group = |id| OffsetFetchRequestGroup::default().with_group_id(id).with_topics(Some(Vec::new()));
-        let request = OffsetFetchRequest::default().with_groups(keys.map(|key| group(key.into())).collect());
+        let group =
+            |group_id| OffsetFetchRequestGroup { group_id, topics: Some(Vec::new()), ..Default::default() };
+        let request =
+            OffsetFetchRequest { groups: keys.map(|key| group(key.into())).collect(), ..Default::default() };
         let groups = client.call(target, 8..=9, &request).await?.groups;
         return Ok(groups.iter().map(|it| (it.group_id.to_string(), it.error_code)).collect_btree());
     }
