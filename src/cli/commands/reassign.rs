@@ -9,7 +9,7 @@ use super::partition_file::{self, Assignment, Assignments};
 use super::{CommonArgs, Context, json};
 use crate::admin::partition_states::partition_states;
 use crate::admin::reassignment::{self, PartitionErrors};
-use crate::admin::throttles::Throttles;
+use crate::admin::throttles;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::Environment;
 use crate::env::Env;
@@ -65,7 +65,7 @@ struct CancelArgs {
     /// Cancel only for this partition
     #[arg(short, long, requires = "topic")]
     partition: Option<PartitionIndex>,
-    /// Also remove the replication throttles of all topics and brokers
+    /// Also remove the replication throttles of all topics and brokers, and the default rates
     #[arg(long, conflicts_with = "topic")]
     remove_throttles: bool,
     #[command(flatten)]
@@ -149,7 +149,7 @@ async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result
             &format!("Cancel {}{throttles}?", counted(ongoing.len(), "reassignment")),
         )?;
     }
-    let mut errors = PartitionErrors::new();
+    let (mut errors, mut remaining) = (PartitionErrors::new(), Vec::new());
     if !dry_run {
         errors = reassignment::alter(
             client,
@@ -159,7 +159,7 @@ async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result
         if args.remove_throttles {
             let topics =
                 partition_states(client).await?.into_keys().map(|partition| partition.topic).collect_btree();
-            Throttles::existing(client, topics).await?.restore(client).await?;
+            remaining = throttles::remove_all(client, topics).await?;
         }
     }
     let items = ongoing.keys().map(|it| json::Cancellation {
@@ -181,8 +181,12 @@ async fn cancel(out: &Output, client: &AdminClient, args: &CancelArgs) -> Result
             }
         }
         if args.remove_throttles && !dry_run {
-            out.line("Removed all replication throttles.");
+            out.line(match remaining.is_empty() {
+                true => "Removed all replication throttles.",
+                false => "Removed the replication throttles, except for these:",
+            });
         }
     });
+    remaining.iter().for_each(|line| out.note(line));
     Ok(())
 }

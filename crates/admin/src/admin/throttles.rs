@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::configs::ConfigKind;
+use super::cluster::{self, EndpointType};
+use super::configs::{self, ConfigKind};
+use super::items::only;
 use super::reassignment::Move;
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
@@ -11,6 +13,8 @@ use crate::schema::api::{DescribeConfigsRequest, IncrementalAlterConfigsRequest}
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, NodeId, TopicName};
 
+const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
 /// The values of a resource's leader and follower keys. `None` means that the key is not set.
 type Values = [Option<String>; 2];
 
@@ -18,6 +22,7 @@ type Values = [Option<String>; 2];
 enum Resource {
     Topic(TopicName),
     Broker(NodeId),
+    BrokerDefaults,
 }
 
 impl Resource {
@@ -30,12 +35,10 @@ impl Resource {
                 name.to_string(),
                 ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
             ),
-            Resource::Broker(id) => (
-                Target::Broker(*id),
-                ConfigKind::Broker as i8,
-                id.to_string(),
-                ["leader.replication.throttled.rate", "follower.replication.throttled.rate"],
-            ),
+            Resource::Broker(id) => {
+                (Target::Broker(*id), ConfigKind::Broker as i8, id.to_string(), RATE_KEYS)
+            }
+            Resource::BrokerDefaults => (Target::Any, ConfigKind::Broker as i8, String::new(), RATE_KEYS),
         }
     }
 
@@ -90,6 +93,38 @@ pub async fn throttled_broker(client: &AdminClient) -> Result<Option<NodeId>, Ad
         }
     }
     Ok(None)
+}
+
+/// Removes the throttles of `topics`, of every online broker and of the broker defaults. Returns a sentence for each rate that may remain.
+pub async fn remove_all(
+    client: &AdminClient,
+    topics: BTreeSet<TopicName>,
+) -> Result<Vec<String>, AdminError> {
+    let mut throttles = Throttles::existing(client, topics).await?;
+    throttles.0.insert(Resource::BrokerDefaults, Values::default());
+    throttles.restore(client).await?;
+    let mut remaining = Vec::new();
+    for node in cluster::describe(client, EndpointType::Broker).await?.nodes {
+        let id = node.id;
+        if node.is_fenced {
+            remaining.push(format!("Broker {id} is offline, and keeps any rate of its own. Run this command again when it is back."));
+            continue;
+        }
+        let keys = client.retrying(async || static_rates(client, id).await).await?;
+        remaining.extend(keys.iter().map(|key| format!("Broker {id} has {key} in its configuration file.")));
+    }
+    Ok(remaining)
+}
+
+/// The rate keys in the broker's file. Fails with a retriable error until the broker has dropped its dynamic rates.
+async fn static_rates(client: &AdminClient, broker: NodeId) -> Result<Vec<String>, AdminError> {
+    let mut entries = only(configs::describe(client, ConfigKind::Broker, &[broker.to_string()]).await?)??;
+    entries.retain(|it| RATE_KEYS.contains(&it.key.as_str()));
+    if let Some(entry) = entries.iter().find(|it| it.source.starts_with("DYNAMIC")) {
+        let why = format!("Broker {broker} still applies {}", entry.key);
+        return Err(KafkaError::new(ErrorCode::RequestTimedOut, why).into());
+    }
+    Ok(entries.into_iter().filter(|it| it.source == "STATIC_BROKER_CONFIG").map(|it| it.key).collect())
 }
 
 /// The settings that [`Throttles::restore`] writes back.
