@@ -36,6 +36,7 @@ use super::corruption::corrupt_snapshot;
 use super::log::{MetadataLog, is_full};
 use super::messages;
 use super::observer_log::ObserverLog;
+use super::probe::other_cluster;
 use super::serve_fetch::TAG_LAST_INDEX;
 use super::snapshot::{self, Content, SnapshotId};
 use super::types::{Entry, log_id, term_of};
@@ -240,7 +241,10 @@ impl Observer {
             };
             match setback {
                 Setback::Passing(why) => {
-                    tracing::debug!("Metadata fetch from {}:{} failed: {why}", peer.host, peer.port)
+                    tracing::debug!("Metadata fetch from {}:{} failed: {why}", peer.host, peer.port);
+                    if why.contains(ErrorCode::InconsistentClusterId.name()) {
+                        Box::pin(self.report_other_cluster(&peer)).await;
+                    }
                 }
                 Setback::Unreadable(why) => {
                     if self.repeats.is_due("unreadable") {
@@ -254,6 +258,21 @@ impl Observer {
             }
             let wait = backoff.next(&mut self.rng);
             sleep(wait).await;
+        }
+    }
+
+    /// Names the controllers' cluster id for a broker without metadata, whose own id is then probably the wrong one.
+    async fn report_other_cluster(&mut self, peer: &Peer) {
+        let (host, port) = (&peer.host, peer.port);
+        if self.log.end > 0 || !self.repeats.is_due(&format!("other cluster at {host}:{port}")) {
+            return;
+        }
+        if let Some(id) = other_cluster(&self.pool, &self.config, (Arc::clone(host), port)).await {
+            tracing::error!(
+                "Cannot join the cluster: the controller at {host}:{port} has cluster id {id}, but this broker has {}. If it is a new \
+                 broker of that cluster, stop it, empty its directories, and start it with --cluster-id {id}",
+                self.config.cluster_id
+            );
         }
     }
 

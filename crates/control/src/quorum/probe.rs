@@ -13,8 +13,8 @@ use uuid::Uuid;
 use super::messages::vote_to_wire;
 use super::network::mismatch_of;
 use super::types::{RaftId, Vote};
-use super::{Part, Quorum};
-use crate::client::{CallError, Peer, Place};
+use super::{Part, Quorum, QuorumConfig};
+use crate::client::{CallError, Peer, Place, Pool};
 use crate::config::property::one_line;
 use crate::schema::messages::raft::{RaftHead, RaftVoteRequest, RaftVoteResponse};
 use crate::schema::text;
@@ -78,16 +78,7 @@ impl Quorum {
             Part::Voter(part) => (&part.links.pool, part.member(id).map(|voter| voter.directory)),
             Part::Observer(part) => (&part.pool, None),
         };
-        let head = RaftHead {
-            cluster_id: text(&self.config.cluster_id),
-            sender_id: self.config.node_id,
-            sender_directory_id: self.config.directory_id,
-            target_id: id,
-            // Without a directory id, INVALID_VOTER_KEY can only mean another node.
-            target_directory_id: Uuid::nil(),
-        };
-        let vote = vote_to_wire(&Vote::new(0, RaftId(self.config.node_id)));
-        let request = RaftVoteRequest { head, pre_vote: true, vote, ..Default::default() };
+        let request = probe_request(&self.config, id);
         let peer = Peer { host: address.0, port: address.1, lane: "health" };
         let mismatch = |response: &RaftVoteResponse| mismatch_of(response.error_code);
         match pool.call_addressed(id, &peer, 0, &request, mismatch, deadline).await {
@@ -98,6 +89,34 @@ impl Quorum {
             }
             Err(error) => ControllerProbe::Unreachable(error.to_string()),
         }
+    }
+}
+
+fn probe_request(config: &QuorumConfig, target_id: NodeId) -> RaftVoteRequest {
+    let head = RaftHead {
+        cluster_id: text(&config.cluster_id),
+        sender_id: config.node_id,
+        sender_directory_id: config.directory_id,
+        target_id,
+        // Without a directory id, INVALID_VOTER_KEY can only mean another node.
+        target_directory_id: Uuid::nil(),
+    };
+    let vote = vote_to_wire(&Vote::new(0, RaftId(config.node_id)));
+    RaftVoteRequest { head, pre_vote: true, vote, ..Default::default() }
+}
+
+/// The cluster id of the controller at `address`, if that has the metadata of another cluster. A controller checks the cluster id before
+/// the node id, so a bootstrap server, whose node id is unknown, can be asked too.
+pub(super) async fn other_cluster(pool: &Pool, config: &QuorumConfig, address: Place) -> Option<String> {
+    const ANY_NODE: NodeId = -1;
+    let (peer, request) =
+        (Peer { host: address.0, port: address.1, lane: "cluster id" }, probe_request(config, ANY_NODE));
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    let response =
+        pool.call_addressed(ANY_NODE, &peer, 0, &request, |_: &RaftVoteResponse| None, deadline).await;
+    match classify(&response.ok()?, Uuid::nil()) {
+        ControllerProbe::OtherCluster(id) => Some(id),
+        _ => None,
     }
 }
 

@@ -68,9 +68,13 @@ impl ExpectedNode<'_> {
             Mismatch::Node => "it has a different node id".to_owned(),
             Mismatch::Voter => "it has a different node id or directory id".to_owned(),
         };
+        let check = match mismatch {
+            Mismatch::Cluster => "the cluster id, the DNS record and the listeners",
+            Mismatch::Node | Mismatch::Voter => "the DNS record and the listeners",
+        };
         let line = format!(
             "Connection to {expected} ({}:{}) reached the wrong node: {why}. Closing it and resolving the address again. If this \
-             persists, check the DNS record and the listeners of both nodes",
+             persists, check {check} of both nodes",
             one_line(self.host),
             self.port
         );

@@ -74,8 +74,15 @@ fn describe(probe: &ControllerProbe, metadata: KnownMetadata) -> (Code, String) 
             (Code::ControllerAddressWrong, "another node responds there".to_owned())
         }
         // If this node has no metadata, its own cluster id may be the wrong one.
+        ControllerProbe::OtherCluster(id) if metadata != KnownMetadata::Here => (
+            Code::NoActiveController,
+            format!(
+                "the node there has the metadata of another cluster, {id}. If this node belongs to that cluster, start it with empty \
+                 directories and --cluster-id {id}"
+            ),
+        ),
         ControllerProbe::OtherCluster(id) => (
-            proven_if(metadata == KnownMetadata::Here, Code::ControllerAddressWrong),
+            Code::ControllerAddressWrong,
             format!("the node there has the metadata of another cluster, {id}"),
         ),
         ControllerProbe::OtherDirectory { found, recorded } => {
