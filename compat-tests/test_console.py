@@ -562,6 +562,15 @@ def test_every_page_fits_a_narrow_screen_after_the_login(tab, secured):
         assert console.page.evaluate("[...document.querySelectorAll('input:not([type=hidden]), select, textarea')].every(it => it.labels.length)"), path
 
 
+def test_the_edit_links_of_the_settings_are_in_view(tab, cluster):
+    create_topics(cluster, "wide", config={"leader.replication.throttled.replicas": ",".join(f"{index}:1" for index in range(60))})
+    for width in (1366, 900):
+        console = tab(cluster.node(1), viewport={"width": width, "height": 768})
+        console.open("/topic/settings", topic="wide")
+        edges = console.page.evaluate("[...document.querySelectorAll('td.row-actions a')].map(it => it.getBoundingClientRect().right)")
+        assert edges and max(edges) <= console.page.evaluate("document.querySelector('.scroll').getBoundingClientRect().right"), width
+
+
 def test_the_theme_follows_the_system_until_it_is_switched(tab, cluster):
     console = tab(cluster.node(1), color_scheme="dark")
 

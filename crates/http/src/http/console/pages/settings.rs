@@ -48,13 +48,20 @@ pub(super) fn description(property: Option<&Property>) -> Span {
     Span::text(&format!("{}{ignored}", property.doc()).replace('`', ""))
 }
 
+/// A longer value may be broken anywhere, so that it does not widen the table. Every number is shorter.
+const SHORT_VALUE_BYTES_MAX: usize = 20;
+
 /// The value, and what it amounts to.
 fn value_cell(entry: &ConfigEntry) -> Cell {
     let Some(value) = &entry.value else {
         return if entry.is_sensitive { Span::muted("hidden") } else { Span::none() }.into();
     };
     let amount = amount(&entry.key, value);
-    [Span::code(value)].into_iter().chain(amount.map(|amount| Span::muted(&format!("({amount})")))).collect()
+    let class = if value.len() > SHORT_VALUE_BYTES_MAX { "code wraps" } else { "code" };
+    [Span::code(value).class(class)]
+        .into_iter()
+        .chain(amount.map(|amount| Span::muted(&format!("({amount})"))))
+        .collect()
 }
 
 pub(super) fn source(entry: &ConfigEntry) -> Span {
@@ -91,7 +98,7 @@ pub(super) fn table(cx: &Context, mut entries: Vec<ConfigEntry>, edit: Option<&U
             Span::code(key),
             value_cell(entry),
             source(entry),
-            description(property).class("muted"),
+            description(property).class("muted wraps"),
             Vec::from_iter(link)
         ]);
     }
