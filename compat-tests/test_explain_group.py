@@ -162,7 +162,9 @@ def test_an_assignment_that_the_coordinator_cannot_store(cluster, start, name):
     ottla(cluster, "configs", "set", "--topic", "__consumer_offsets", "max.message.bytes=2000")
     try:
         start({**CLASSIC, "client.id": "x" * 1000})
-        expect(cluster, name, "COORDINATOR_REBALANCE")
+        found = expect(cluster, name, "GROUP_TOO_LARGE", severity="problem")
+        assert "max.message.bytes" in found["GROUP_TOO_LARGE"]["next_step"]
+        assert not any("restart it" in it["next_step"] or "Start the consumers" in it["next_step"] for it in found.values())
     finally:
         ottla(cluster, "configs", "set", "--topic", "__consumer_offsets", "max.message.bytes=1048588")
 

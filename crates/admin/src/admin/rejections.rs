@@ -80,7 +80,11 @@ impl Rejection {
     pub(super) fn is_from(&self, member: &GroupMember) -> bool {
         let host = member.host.trim_start_matches('/').parse::<IpAddr>();
         let is_consuming = match self.resource() {
-            Resource::Topic(topic) => member.assignment.iter().any(|it| it.0 == topic),
+            // A topic that the member may not describe is missing from its assignment, and with some clients from its subscription.
+            Resource::Topic(topic) => {
+                self.listed.reason == "AUTHORIZATION_FAILED"
+                    || member.assignment.iter().any(|it| it.0 == topic)
+            }
             _ => self.is_throttle(),
         };
         is_consuming

@@ -1,22 +1,24 @@
 //! Explains why a group rebalanced, and why it does not advance.
 
+mod coordinator;
 mod membership;
 mod partitions;
 mod progress;
 mod rebalances;
+mod transactions;
 
 use std::collections::BTreeSet;
 
-use super::{Explanation, Finding, Severity, rejected};
+pub use self::coordinator::{NOT_FOUND, UNAVAILABLE};
+use super::{Explanation, Finding, Severity, mirror, rejected};
 use crate::admin::group_control::{self, GroupActivity};
-use crate::admin::groups::{self, Group, GroupMember};
-use crate::admin::items::has_code;
+use crate::admin::groups::{self, Group, GroupMember, GroupType};
 use crate::admin::rejections::{self, RecentRejections, Rejection};
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
 use crate::security::acl::Resource;
 use crate::telemetry::text::counted;
-use crate::types::{CollectBTree, ErrorCode, Ms};
+use crate::types::{CollectBTree, Ms};
 
 /// A longer list ends with a count.
 const EVIDENCE_MAX: usize = 10;
@@ -45,6 +47,19 @@ impl Facts {
         self.activity.as_ref().is_some_and(|it| it.control.is_some()) || self.holding_mirror().is_some()
     }
 
+    /// True if a client that is not a member has just committed, as one does that assigns partitions itself.
+    fn is_self_assigned(&self) -> bool {
+        let group = &self.group;
+        let has_no_protocol = group.group_type == GroupType::Classic && group.protocol_type.is_empty();
+        group.members.is_empty()
+            && has_no_protocol
+            && self.last_commit_age().is_some_and(|age| age < STALL_MS)
+    }
+
+    fn last_commit_age(&self) -> Option<Ms> {
+        self.activity.as_ref()?.last_commits.values().max().map(|at| self.age(*at))
+    }
+
     fn holding_mirror(&self) -> Option<&str> {
         self.activity.as_ref()?.holding_mirror.as_deref()
     }
@@ -69,37 +84,72 @@ fn finding(
 /// A group that lags is watched for a few seconds, to see whether its offsets move.
 pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanation, AdminError> {
     let subject = format!("Group {group}");
-    let described = groups::describe(client, group).await;
-    if has_code(&described, ErrorCode::GroupIdNotFound) {
-        let (entries, _) = recent_rejections(client, group, &[]).await;
-        let mut findings = rejected::findings(&entries);
-        let mut missing = not_found();
-        if !findings.is_empty() {
-            missing.next_step = "Its clients were rejected. The next findings say why.".to_owned();
+    let described = match Box::pin(coordinator::describe(client, group)).await? {
+        Ok(described) => described,
+        Err(mut missing) => {
+            let (entries, _) = recent_rejections(client, group, &[]).await;
+            let mut findings = rejected::findings(&entries);
+            if missing.code == NOT_FOUND && !findings.is_empty() {
+                missing.next_step = "Its clients were rejected. The next findings say why.".to_owned();
+            }
+            findings.push(missing);
+            return Ok(Explanation::new(subject, findings));
         }
-        findings.push(missing);
-        return Ok(Explanation::new(subject, findings));
-    }
-    let (described, activity) = (described?, group_control::activity(client, group).await?);
+    };
+    let activity = group_control::activity(client, group).await?;
     let now_ms = activity.as_ref().map_or_else(|| client.now(), |it| it.now_ms);
     let facts = Facts { group: described, activity, now_ms };
 
     let offsets = partitions::load(client, &facts).await?;
-    let mut findings = membership::findings(&facts, &offsets);
+    let mut findings = Vec::new();
+    if let Some(name) = facts.holding_mirror() {
+        findings.extend(Box::pin(mirror::group_findings(client, name, facts.group.members.len())).await);
+    }
+    findings.extend(membership::findings(&facts, &offsets));
     findings.extend(partitions::findings(&facts, &offsets));
-    findings.extend(progress::findings(client, &facts, &offsets).await?);
+    findings.extend(Box::pin(progress::findings(client, &facts, &offsets)).await?);
     if facts.activity.is_some() {
         let (entries, gaps) = recent_rejections(client, group, &facts.group.members).await;
         add_rejections(&mut findings, &entries, gaps);
     }
     findings.extend(rebalances::findings(&facts));
-    if !facts.is_held() && findings.iter().all(|it| it.severity == Severity::Info) {
+    defer_to_causes(&mut findings);
+    let is_clear = |it: &Finding| it.severity == Severity::Info && it.code != progress::UNKNOWN;
+    if !facts.is_held() && findings.iter().all(is_clear) {
         findings.insert(0, no_problem(&facts, &offsets));
     }
     if facts.activity.is_none() {
         findings.push(limited_evidence(&facts));
     }
     Ok(Explanation::new(subject, findings))
+}
+
+/// Replaces the advice of findings that are only symptoms: it would have the operator restart clients that are not at fault.
+fn defer_to_causes(findings: &mut [Finding]) {
+    const REBALANCE_SYMPTOMS: &[&str] = &[
+        "NO_MEMBERS",
+        "WAITING_FOR_MEMBER",
+        "REBALANCE_IN_PROGRESS",
+        "REPEATED_REBALANCES",
+        "REBALANCE_TIMEOUT",
+        "MEMBER_REJOINED",
+        "MEMBER_LEFT",
+    ];
+    const UNREADABLE_SYMPTOMS: &[&str] = &["MEMBER_NOT_COMMITTING", "OFFSET_NOT_MOVING", progress::UNKNOWN];
+    for (cause, symptoms) in [
+        ("GROUP_TOO_LARGE", REBALANCE_SYMPTOMS),
+        ("SHARE_STATE_LOST", UNREADABLE_SYMPTOMS),
+        ("OFFSETS_UNAVAILABLE", UNREADABLE_SYMPTOMS),
+    ] {
+        let Some(at) = findings.iter().position(|it| it.code == cause && it.severity == Severity::Problem)
+        else {
+            continue;
+        };
+        for symptom in findings.iter_mut().filter(|it| symptoms.contains(&it.code)) {
+            symptom.next_step = format!("Resolve {cause} first.");
+        }
+        findings[..=at].rotate_right(1);
+    }
 }
 
 /// The rejections of the group and its members, and what could not be checked.
@@ -129,7 +179,8 @@ fn add_rejections(findings: &mut Vec<Finding>, entries: &[Rejection], gaps: Vec<
         is_current && (it.is_throttle() || ["Fetch", "OffsetCommit"].contains(&it.listed.request.as_str()))
     });
     for stall in findings.iter_mut().filter(|it| {
-        is_held_back && ["MEMBER_NOT_COMMITTING", "OFFSET_NOT_MOVING", "LAGGING"].contains(&it.code)
+        is_held_back
+            && ["MEMBER_NOT_COMMITTING", "OFFSET_NOT_MOVING", "LAGGING", progress::UNKNOWN].contains(&it.code)
     }) {
         stall.next_step =
             "Brokers throttle or reject members of this group. Resolve those findings first.".to_owned();
@@ -138,17 +189,6 @@ fn add_rejections(findings: &mut Vec<Finding>, entries: &[Rejection], gaps: Vec<
     if !gaps.is_empty() {
         findings.push(Finding::incomplete(gaps));
     }
-}
-
-fn not_found() -> Finding {
-    finding(
-        "GROUP_NOT_FOUND",
-        Severity::Problem,
-        "The group does not exist.",
-        vec!["Its coordinator has no members and no offsets for it.".to_owned()],
-        "Compare the consumers' group.id with `ottla groups list`. An empty group is deleted when its offsets expire \
-         (offsets.retention.minutes).",
-    )
 }
 
 fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {

@@ -3,12 +3,15 @@
 use super::probe::{self, SLOW};
 use super::{Finding, Severity};
 use crate::admin::AdminClient;
-use crate::admin::health::Diagnosis;
+use crate::admin::health::{Code, Diagnosis};
 use crate::admin::mirrors::{self, TopicView};
 use crate::admin::text::{bytes, duration, last_argument};
 use crate::schema::mirror::TopicState;
 use crate::telemetry::text::counted;
 use crate::types::{Offset, PartitionIndex};
+
+/// The most failures of each kind that a held group's finding lists.
+const SOURCE_EVIDENCE_MAX: usize = 3;
 
 /// Describes a mirrored topic, or one of its partitions. The state and the lag need Describe on the cluster.
 pub async fn findings(
@@ -116,6 +119,50 @@ pub(super) fn open_transaction(last_stable_offset: Offset) -> Finding {
         vec![format!("read_committed consumers wait at offset {last_stable_offset}")],
         "It ends when its marker is copied, or at a failover. If the copy has no lag, check the partition at the source.",
     )
+}
+
+/// A hold ends when the mirror sees the group leave the source, which it never does if the source is lost.
+pub(super) async fn group_findings(client: &AdminClient, mirror: &str, members: usize) -> Vec<Finding> {
+    let held = held_group(mirror, members);
+    match probe::within(client, SLOW, Box::pin(mirrors::describe_one(client, mirror, None))).await {
+        Ok(view) => {
+            let diagnosis = Diagnosis::of_mirrors(std::slice::from_ref(&view), client.now());
+            let items =
+                |code| diagnosis.items.get(&code).into_iter().flatten().take(SOURCE_EVIDENCE_MAX).cloned();
+            let failures: Vec<String> =
+                items(Code::MirrorStalled).chain(items(Code::MirrorSyncFailing)).collect();
+            let mut findings = vec![if failures.is_empty() {
+                held
+            } else {
+                without_source(held, mirror, members, failures)
+            }];
+            if view.sync.is_none() {
+                let gap =
+                    "Whether the mirror reaches its source is unknown: its coordinator has not reported";
+                findings.push(Finding::incomplete(vec![gap.to_owned()]));
+            }
+            findings
+        }
+        Err(error) => {
+            vec![
+                held,
+                Finding::incomplete(vec![format!(
+                    "Whether the mirror reaches its source is unknown: {error}"
+                )]),
+            ]
+        }
+    }
+}
+
+fn without_source(mut held: Finding, mirror: &str, members: usize, failures: Vec<String>) -> Finding {
+    held.severity = if members == 0 { Severity::Warning } else { Severity::Problem };
+    held.evidence.extend(failures);
+    held.next_step = format!(
+        "The mirror fails to read its source, and holds the group until it sees the group leave there. Restore the access. If the \
+         source is lost, read docs/runbooks/site-lost.md, then run `ottla mirror failover {}`.",
+        last_argument(mirror)
+    );
+    held
 }
 
 /// Without members, this is the normal state of a standby cluster's group.

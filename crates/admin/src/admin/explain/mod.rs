@@ -6,6 +6,7 @@ pub mod group;
 pub mod mirror;
 mod partition;
 pub(super) mod probe;
+mod reading;
 mod rejected;
 mod topic;
 

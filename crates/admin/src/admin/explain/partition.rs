@@ -3,6 +3,7 @@
 //! The public protocol gives the ISR, the ELR and the producers. DescribePartitionActivity adds what only each replica knows.
 
 mod replicas;
+mod requests;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -15,8 +16,8 @@ use super::{Explanation, Finding, Severity, mirror};
 use crate::admin::configs::ConfigKind;
 use crate::admin::leaders::missing_partition;
 use crate::admin::partition_states::node_ids;
-use crate::admin::{AdminClient, AdminError, Target, topics};
-use crate::types::PartitionIndex;
+use crate::admin::{AdminClient, AdminError, Target, cluster, topics};
+use crate::types::{NodeId, PartitionIndex};
 
 const THROTTLE_RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -40,6 +41,10 @@ pub async fn explain_partition(
             Err(error) => gaps.push(format!("Cannot check for open transactions: {error}")),
         }
     }
+    // A known problem already says that requests fail, and why.
+    if findings.iter().all(|finding| finding.severity != Severity::Problem) {
+        findings.extend(Box::pin(requests::findings(client, &facts, &mut gaps)).await);
+    }
     if !gaps.is_empty() {
         if findings.is_empty() {
             gaps.extend(facts.summary());
@@ -49,6 +54,30 @@ pub async fn explain_partition(
         findings.push(facts.healthy());
     }
     Ok(Explanation::new(format!("Partition {topic}-{partition}"), findings))
+}
+
+/// Those of `brokers`, which Metadata does not list, that still respond at their registered address.
+async fn running_brokers(
+    client: &AdminClient,
+    brokers: Vec<NodeId>,
+    topic: &str,
+    index: PartitionIndex,
+) -> Vec<NodeId> {
+    if brokers.is_empty() {
+        return brokers;
+    }
+    let described =
+        probe::within(client, QUICK, cluster::describe(client, cluster::EndpointType::Broker)).await;
+    let fenced =
+        described.map(|it| it.nodes).unwrap_or_default().into_iter().filter(|it| brokers.contains(&it.id));
+    let probes = fenced.map(async |node| {
+        // Other requests must not be sent to a fenced broker, so `client` does not learn its address.
+        let direct = client.sibling();
+        direct.brokers.lock().insert(node.id, node.address);
+        let response = probe::activity(&direct, node.id, topic, &[index], false).await;
+        (!matches!(response, Err(ProbeError::Unreachable(_)))).then_some(node.id)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 async fn gather(
@@ -89,6 +118,10 @@ async fn gather(
         mirror,
         ..PartitionFacts::default()
     };
+    let unlisted =
+        facts.replicas.iter().map(|it| it.broker).filter(|broker| !online.contains(broker)).collect();
+    let running = Box::pin(running_brokers(client, unlisted, topic, index)).await;
+    facts.replicas.iter_mut().for_each(|it| it.is_running |= running.contains(&it.broker));
     let settings_from =
         leader.filter(|_| facts.leader_activity().is_some()).map_or(Target::Any, Target::Broker);
     facts.settings = Settings::of(client, settings_from, ConfigKind::Topic, topic).await;

@@ -24,6 +24,16 @@ pub struct GroupActivity {
     pub(crate) last_commits: BTreeMap<Partition, Ms>,
     /// The producer whose open transaction has an offset for the partition.
     pub(crate) pending_offsets: BTreeMap<Partition, i64>,
+    pub(crate) rewinds: BTreeMap<Partition, Rewinds>,
+}
+
+/// The commits of members that moved a partition's offset back, without progress in between.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rewinds {
+    pub(crate) count: i32,
+    pub(crate) last_time_ms: Ms,
+    /// The time between the last two.
+    pub(crate) interval_ms: Ms,
 }
 
 /// An operator withholds the group's partitions.
@@ -141,6 +151,12 @@ fn from_response(response: &DescribeGroupActivityResponse) -> GroupActivity {
         for it in &topic.partitions {
             let partition = || (topic.name.to_string(), it.index);
             activity.last_commits.extend((it.commit_time_ms >= 0).then(|| (partition(), it.commit_time_ms)));
+            let rewinds = Rewinds {
+                count: it.rewinds,
+                last_time_ms: it.rewind_time_ms,
+                interval_ms: it.rewind_interval_ms,
+            };
+            activity.rewinds.extend((it.rewinds > 0).then(|| (partition(), rewinds)));
             activity
                 .pending_offsets
                 .extend((it.pending_producer_id >= 0).then(|| (partition(), it.pending_producer_id)));

@@ -70,7 +70,20 @@ async fn describe(
         let has_cleaner =
             broker.config.log_cleaner_enable && CleanerSettings::from(&**broker.layers.load()).passes_max > 0;
         let partitions = BTreeSet::from_iter(request.partitions);
-        broker.replicas.describe_activity(&topic, &partitions, request.includes_holds, has_cleaner)
+        let mut replicas =
+            broker.replicas.describe_activity(&topic, &partitions, request.includes_holds, has_cleaner);
+        let (image, me) = (broker.image(), broker.config.node_id);
+        // A directory that has failed is not online either, but its replicas report a storage error.
+        for replica in replicas.iter_mut().filter(|it| it.error_code != ErrorCode::KafkaStorageError.code()) {
+            let directory = image
+                .topics()
+                .partition(&request.topic, replica.partition)
+                .and_then(|it| it.directory_of(me));
+            replica.is_directory_missing = directory
+                .zip(image.brokers().get(me))
+                .is_some_and(|(directory, it)| !it.has_online_dir(directory));
+        }
+        replicas
     });
     described.await.ok_or(ErrorCode::BrokerNotAvailable)
 }

@@ -14,6 +14,7 @@ use crate::coordinator::group::{Command, Reply};
 use crate::coordinator::share::command::{Initialize, Of, Summary};
 use crate::replica::{Isolation, OffsetQuery};
 use crate::schema::api;
+use crate::schema::messages::describe_group_activity::SHARE_STATE_MISSING;
 use crate::security::acl::{Operation, Resource};
 use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
 
@@ -190,6 +191,7 @@ async fn describe(
                     AnsweredPartition { error_code: error.code(), error_message: message(*error), ..nothing }
                 }
                 Some(Ok(summary)) => AnsweredPartition {
+                    error_message: (*summary == Summary::UNINITIALIZED).then(|| text(SHARE_STATE_MISSING)),
                     start_offset: start(summary),
                     leader_epoch: summary.leader_epoch,
                     lag: lag(cx, (id, index), ends.get(&(id, index)).copied(), summary),

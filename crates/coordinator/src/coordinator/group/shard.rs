@@ -677,6 +677,9 @@ fn handle_commit(
         (Ok(()), _) => {}
     }
     allowed?;
+    if commit.generation >= 0 {
+        soft.activity.record_rewinds(hard, &commit, cx.now);
+    }
     mirror::hold::move_for_commit(hard, &commit, cx.now, &mut out.records)?;
     if let Some(group) = soft.groups.get_mut(&commit.group)
         && !commit.is_transactional()

@@ -4,6 +4,10 @@
 
 use std::sync::Arc;
 
+/// The message, without an error code, of a partition in DescribeShareGroupOffsets whose state the share coordinator lacks. Kafka's
+/// response is the same for such a partition as for one that has not been read yet.
+pub const SHARE_STATE_MISSING: &str = "The share coordinator has no state for this partition.";
+
 message! {
     /// The group to describe.
     DescribeGroupActivityRequest [0] flexible [0+] {
@@ -77,10 +81,15 @@ structure! {
 
 structure! {
     /// The time of the last commit, and the producer whose open transaction has an offset for the partition. Each is -1 if there is none.
+    /// `rewinds` counts the commits of members that moved the offset back without progress in between. The time is that of the last, and
+    /// the interval is the time between the last two.
     PartitionCommit {
         index: i32, [0+];
         commit_time_ms: i64, [0+], default -1;
         pending_producer_id: i64, [0+], default -1;
+        rewinds: i32, [0+], tag 0 [0+];
+        rewind_time_ms: i64, [0+], tag 1 [0+];
+        rewind_interval_ms: i64, [0+], tag 2 [0+];
     }
 }
 
@@ -149,4 +158,5 @@ rebalance_causes! {
     10 OperatorHold "OPERATOR_REVOKED" "An operator started a pause or a seek";
     11 OperatorSeek "OPERATOR_SEEK" "An operator moved the offsets";
     12 OperatorResume "OPERATOR_RESUMED" "A pause or an unfinished seek ended";
+    13 GroupTooLarge "GROUP_TOO_LARGE" "The members and their assignments exceeded the coordinator's record size limit";
 }

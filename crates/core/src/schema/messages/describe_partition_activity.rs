@@ -32,7 +32,8 @@ message! {
 structure! {
     /// The receiver's replica. The error is `KAFKA_STORAGE_ERROR` if its log is offline, and `REQUEST_TIMED_OUT` if a disk operation
     /// holds its lock. `is_throttled` and `throttles_followers` say whether the follower and the leader rate limit apply to it. Only the
-    /// leader sets `is_under_min_isr`, `followers` and `holds`.
+    /// leader sets `is_under_min_isr`, `followers` and `holds`. `is_directory_missing` is true if the metadata places the replica in a log
+    /// directory that the broker no longer has.
     ReplicaActivity {
         partition: i32, [0+];
         error_code: i16, [0+];
@@ -52,6 +53,7 @@ structure! {
         followers: Vec<FollowerActivity>, [0+];
         holds: Vec<Hold>, [0+];
         has_missing_files: bool, [0+], tag 0 [0+];
+        is_directory_missing: bool, [0+], tag 1 [0+];
     }
 }
 

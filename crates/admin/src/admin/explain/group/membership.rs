@@ -2,7 +2,7 @@
 
 use super::partitions::GroupOffsets;
 use super::{Facts, STALL_MS, finding};
-use crate::admin::explain::{Finding, Severity, mirror};
+use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::{AwaitedStep, GroupActivity, GroupControl};
 use crate::admin::groups::GroupType;
 use crate::admin::text::duration;
@@ -13,12 +13,11 @@ use crate::types::Ms;
 const REJECTION_RECENT_MS: Ms = 300_000;
 
 pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
-    if let Some(name) = facts.holding_mirror() {
-        let mut findings = vec![mirror::held_group(name, facts.group.members.len())];
-        findings.extend(facts.activity.as_ref().and_then(|it| rejected_commits(facts, it)));
-        return findings;
+    if facts.holding_mirror().is_some() {
+        return Vec::from_iter(facts.activity.as_ref().and_then(|it| rejected_commits(facts, it)));
     }
     let mut findings = Vec::from_iter(no_members(facts, offsets));
+    findings.extend(unassigned(facts, offsets));
     findings.extend(idle_members(facts));
     let waiting = facts.activity.as_ref().and_then(|it| waiting_for_members(facts, it));
     findings.extend(waiting.or_else(|| rebalancing(facts)));
@@ -58,12 +57,8 @@ fn no_members(facts: &Facts, offsets: &GroupOffsets) -> Option<Finding> {
     }
     let mut evidence =
         vec![format!("The group is {}, and its lag is {}.", facts.group.state, offsets.total_lag())];
-    let last_commit =
-        facts.activity.as_ref().and_then(|it| it.last_commits.values().max()).map(|at| facts.age(*at));
-    evidence.extend(last_commit.map(|age| format!("Its last commit was {} ago.", duration(age))));
-    let has_no_protocol =
-        facts.group.group_type == GroupType::Classic && facts.group.protocol_type.is_empty();
-    if has_no_protocol && last_commit.is_some_and(|age| age < STALL_MS) {
+    evidence.extend(facts.last_commit_age().map(|age| format!("Its last commit was {} ago.", duration(age))));
+    if facts.is_self_assigned() {
         let cause = "The group has no members, but a client that assigns partitions itself commits to it.";
         let next_step = "No action is needed if the application uses assign() instead of subscribe().";
         return Some(finding("COMMITS_WITHOUT_MEMBERS", Severity::Info, cause, evidence, next_step));
@@ -75,6 +70,39 @@ fn no_members(facts: &Facts, offsets: &GroupOffsets) -> Option<Finding> {
         evidence,
         "Start the consumers. If they are running, check their group.id and their logs for connection or authorization errors.",
     ))
+}
+
+/// A stable group gives every partition of its topics to a member.
+fn unassigned(facts: &Facts, offsets: &GroupOffsets) -> Option<Finding> {
+    let group = &facts.group;
+    let has_partitions = group.group_type != GroupType::Classic || group.protocol_type == "consumer";
+    if !has_partitions || group.state != "Stable" || group.members.is_empty() || facts.is_held() {
+        return None;
+    }
+    let unowned = offsets.partitions.iter().filter(|(_, it)| it.owner.is_none());
+    let mut evidence: Vec<_> = unowned
+        .map(|((topic, index), it)| format!("{topic}-{index} has no member, and ends at offset {}.", it.end))
+        .collect();
+    let has_none = group.members.iter().all(|it| it.assignment.is_empty());
+    if has_none && (!evidence.is_empty() || !offsets.has_unusable_topics()) {
+        evidence.insert(
+            0,
+            format!("The group has {}, and none has a partition.", counted(group.members.len(), "member")),
+        );
+    }
+    // A cooperative rebalance, and the first assignment of a share or streams group, pass through this state.
+    let last_rebalance = facts.activity.as_ref().and_then(|it| it.rebalances.first());
+    let is_recent = last_rebalance.is_some_and(|it| facts.age(it.time_ms) < STALL_MS);
+    (!evidence.is_empty()).then(|| {
+        finding(
+            "PARTITIONS_UNASSIGNED",
+            if is_recent { Severity::Warning } else { Severity::Problem },
+            "The group is stable, but its members have not been assigned the partitions that they should consume.",
+            evidence,
+            "Check that the subscription or its pattern matches a topic, that the consumers have Describe and Read on it (`ottla \
+             explain access`), and that a custom assignor covers every partition. A client sees new partitions after metadata.max.age.ms.",
+        )
+    })
 }
 
 fn idle_members(facts: &Facts) -> Option<Finding> {

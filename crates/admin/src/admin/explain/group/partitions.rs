@@ -1,15 +1,26 @@
 //! The group's partitions, and findings about those that it cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::sleep;
 
 use super::{Facts, finding};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::Member;
-use crate::admin::items::Partition;
-use crate::admin::text::last_argument;
+use crate::admin::groups::GroupType;
+use crate::admin::items::{Partition, only};
+use crate::admin::text::{last_argument, option};
 use crate::admin::topics::{self, EARLIEST, LATEST};
-use crate::admin::{AdminClient, AdminError, group_offsets};
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, group_offsets};
+use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use crate::schema::api::DescribeShareGroupOffsetsRequest;
+use crate::schema::api::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use crate::schema::messages::describe_group_activity::SHARE_STATE_MISSING;
+use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode};
+
+const SHARE_STATE_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct GroupOffsets {
@@ -19,10 +30,18 @@ pub(super) struct GroupOffsets {
     leaderless: Vec<Partition>,
     /// Topics and partitions whose state is unknown, with the error.
     unchecked: Vec<String>,
+    /// The partitions whose leader fails ListOffsets.
+    failing: Vec<(Partition, ErrorCode)>,
+    /// The partitions whose offset the coordinator cannot return.
+    unavailable: Vec<(Partition, ErrorCode)>,
+    /// The partitions of a share group whose state the share coordinator lacks.
+    stateless: Vec<Partition>,
 }
 
 pub(super) struct PartitionOffsets {
     pub(super) committed: Option<i64>,
+    /// The unacknowledged records of a share group. Its offset stays at the oldest of them.
+    pub(super) share_lag: Option<i64>,
     pub(super) start: i64,
     pub(super) end: i64,
     pub(super) owner: Option<Member>,
@@ -30,11 +49,21 @@ pub(super) struct PartitionOffsets {
 
 impl PartitionOffsets {
     pub(super) fn lag(&self) -> i64 {
-        self.committed.map_or(0, |offset| self.end.saturating_sub(offset.max(self.start)).max(0))
+        let behind = self.committed.map_or(0, |_| self.end.saturating_sub(self.next()).max(0));
+        self.share_lag.map_or(behind, |lag| lag.min(behind))
+    }
+
+    /// The first offset that the group may not have consumed.
+    pub(super) fn next(&self) -> i64 {
+        self.committed.unwrap_or(self.start).max(self.start)
     }
 }
 
 impl GroupOffsets {
+    pub(super) fn has_unusable_topics(&self) -> bool {
+        !self.missing_topics.is_empty() || !self.unchecked.is_empty()
+    }
+
     pub(super) fn total_lag(&self) -> i64 {
         self.partitions.values().map(PartitionOffsets::lag).fold(0, i64::saturating_add)
     }
@@ -67,25 +96,109 @@ pub(super) async fn load(client: &AdminClient, facts: &Facts) -> Result<GroupOff
             list.push((topic.name.clone(), it.index));
         }
     }
+    for (partition, position) in committed.iter().filter(|(partition, _)| names.contains(&partition.0)) {
+        offsets.unavailable.extend(position.error.as_ref().map(|it| (partition.clone(), it.code)));
+    }
+    if group.group_type == GroupType::Share {
+        offsets.stateless = Box::pin(lost_share_states(client, facts)).await?;
+        offsets.stateless.retain(|it| names.contains(&it.0));
+    }
     let starts = topics::offsets_at(client, &led, EARLIEST).await?;
     for (partition, end) in topics::offsets_at(client, &led, LATEST).await? {
         let Some(start) = starts.get(&partition) else { continue };
         match start.clone().and_then(|start| Ok((start, end?))) {
             Ok((start, end)) => {
-                let committed = committed.get(&partition).and_then(|it| it.offset);
+                let position = committed.get(&partition);
+                let (committed, share_lag) =
+                    (position.and_then(|it| it.offset), position.and_then(|it| it.lag));
                 let owner = owners.get(&partition).map(|it| it.identity());
-                offsets.partitions.insert(partition, PartitionOffsets { committed, start, end, owner });
+                offsets
+                    .partitions
+                    .insert(partition, PartitionOffsets { committed, share_lag, start, end, owner });
             }
-            Err(error) => {
+            Err(error) if error.code == ErrorCode::TopicAuthorizationFailed => {
                 offsets.unchecked.push(format!("{}-{}: {}.", partition.0, partition.1, error.code.name()))
             }
+            Err(error) => offsets.failing.push((partition, error.code)),
         }
     }
     Ok(offsets)
 }
 
-pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
+/// A new partition also lacks its state for a moment, so a state counts as lost if it is still missing after a pause.
+async fn lost_share_states(client: &AdminClient, facts: &Facts) -> Result<Vec<Partition>, AdminError> {
+    let missing = async || {
+        let group_id = text(&facts.group.id).into();
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }],
+        };
+        let target = Target::Broker(client.coordinator(CoordinatorKind::Group, &facts.group.id).await?);
+        let found = only(client.call(target, 0..=1, &request).await?.groups)?;
+        KafkaError::check(found.error_code, found.error_message.as_deref())?;
+        let mut missing: Vec<Partition> = Vec::new();
+        for topic in &found.topics {
+            let lost =
+                topic.partitions.iter().filter(|it| it.error_message.as_deref() == Some(SHARE_STATE_MISSING));
+            missing.extend(lost.map(|it| (topic.topic_name.to_string(), it.partition_index)));
+        }
+        Ok::<_, AdminError>(missing)
+    };
+    let mut lost = client.retrying(&missing).await?;
+    if !lost.is_empty() {
+        sleep(SHARE_STATE_PAUSE).await;
+        let still: BTreeSet<Partition> = client.retrying(&missing).await?.into_iter().collect_btree();
+        lost.retain(|it| still.contains(it));
+    }
+    Ok(lost)
+}
+
+/// The findings about requests for offsets that fail.
+fn failures(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let lines = |failed: &[(Partition, ErrorCode)]| -> Vec<String> {
+        failed.iter().map(|((topic, index), code)| format!("{topic}-{index}: {}.", code.name())).collect()
+    };
+    if let Some(((topic, index), _)) = offsets.failing.first() {
+        findings.push(finding(
+            "LIST_OFFSETS_FAILS",
+            Severity::Problem,
+            "The leaders of some of the group's partitions do not return their offsets.",
+            lines(&offsets.failing),
+            format!("Run `ottla explain partition {}`.", last_argument(&format!("{topic}-{index}"))),
+        ));
+    }
+    if !offsets.unavailable.is_empty() {
+        let store =
+            if facts.group.group_type == GroupType::Share { SHARE_GROUP_STATE } else { CONSUMER_OFFSETS };
+        findings.push(finding(
+            "OFFSETS_UNAVAILABLE",
+            Severity::Problem,
+            "The coordinator cannot return the group's position in some partitions, so members cannot start to read them.",
+            lines(&offsets.unavailable),
+            format!("Run `ottla explain topic {store}`."),
+        ));
+    }
+    if let Some((topic, _)) = offsets.stateless.first() {
+        findings.push(finding(
+            "SHARE_STATE_LOST",
+            Severity::Problem,
+            format!(
+                "{SHARE_GROUP_STATE} has lost the group's state, for example in an unclean election, so ShareFetch fails."
+            ),
+            offsets.stateless.iter().map(|(topic, index)| format!("{topic}-{index} has no share state.")).collect(),
+            format!(
+                "Stop the members, and choose where they start again with `ottla groups reset-offsets {} --to-earliest {}`. That \
+                 delivers acknowledged records again; --to-latest skips the others.",
+                option("--topic", topic),
+                facts.argument()
+            ),
+        ));
+    }
+    findings
+}
+
+pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
+    let mut findings = failures(facts, offsets);
     if let Some(topic) = offsets.missing_topics.first() {
         findings.push(finding(
             "TOPIC_MISSING",
@@ -139,7 +252,7 @@ pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
             Severity::Warning,
             "Some of the group's partitions could not be checked.",
             offsets.unchecked.clone(),
-            "Check that you may describe these topics, and run `ottla cluster health`.",
+            "Check that these names are valid, and that you may describe the topics.",
         ));
     }
     findings

@@ -1,4 +1,6 @@
-//! Findings about partitions that the group could read, but in which its offsets do not move.
+//! Checks that the group advances in every partition in which records are waiting.
+//!
+//! Each such partition is seen to advance or gets a finding. If there is no evidence either way, that finding is [`UNKNOWN`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,21 +8,74 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::partitions::{GroupOffsets, PartitionOffsets};
-use super::{Facts, STALL_MS, finding};
+use super::{Facts, STALL_MS, finding, transactions};
+use crate::admin::explain::reading::{self, Reading};
 use crate::admin::explain::{Finding, Severity};
-use crate::admin::groups::GroupType;
+use crate::admin::groups::{Group, GroupType};
 use crate::admin::items::Partition;
-use crate::admin::text::{duration, last_argument};
-use crate::admin::{AdminClient, AdminError, group_control, group_offsets, topics, transactions};
+use crate::admin::text::duration;
+use crate::admin::{AdminClient, AdminError, group_offsets, topics};
 use crate::types::{CollectBTree, Ms};
+
+/// The code of the finding that takes the place of `NO_PROBLEM_FOUND` if progress was neither seen nor ruled out.
+pub(super) const UNKNOWN: &str = "PROGRESS_UNKNOWN";
 
 /// How long offsets are watched: a little more than the default `auto.commit.interval.ms`.
 const WATCH: Duration = Duration::from_secs(6);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Each costs a request.
-const TRANSACTIONS_DESCRIBED_MAX: usize = 10;
+/// Three times the default `commit.interval.ms` of Kafka Streams.
+const STREAMS_STALL_MS: Ms = 90_000;
+/// Three times the default `offset.flush.interval.ms` of Kafka Connect.
+const CONNECT_STALL_MS: Ms = 180_000;
 
-type Selection<'a> = BTreeMap<&'a Partition, &'a PartitionOffsets>;
+pub(super) type Selection<'a> = BTreeMap<&'a Partition, &'a PartitionOffsets>;
+
+/// What is known about a partition in which records are waiting.
+#[derive(Clone, Copy, Debug, Default)]
+struct Observation {
+    /// The oldest waiting record is older than a stall.
+    has_old_backlog: bool,
+    /// The time since its member's last commit or assignment.
+    silence_ms: Option<Ms>,
+    has_recent_commit: bool,
+    has_moved: bool,
+    has_member_moved: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    KeepsUp,
+    Lags,
+    NotCommitting(Ms),
+    NotMoving,
+    Unknown,
+}
+
+impl Observation {
+    fn progress(self, stall_ms: Ms) -> Progress {
+        // The watch is too short for a client that commits seldom, so its silence there proves nothing.
+        let commits_seldom = stall_ms > STALL_MS;
+        match (self.has_old_backlog, self.silence_ms) {
+            (true, _) if self.has_moved => Progress::Lags,
+            (false, _) if self.has_moved || (commits_seldom && self.has_recent_commit) => Progress::KeepsUp,
+            (true, Some(ms)) if ms >= stall_ms => Progress::NotCommitting(ms),
+            // A member that works through one partition may leave its others alone for a while.
+            (true, _) if !commits_seldom && !self.has_member_moved => Progress::NotMoving,
+            _ => Progress::Unknown,
+        }
+    }
+}
+
+/// How long the group's clients may go without a commit.
+fn stall_ms(group: &Group) -> Ms {
+    if group.group_type == GroupType::Streams || group.assignor == "stream" {
+        STREAMS_STALL_MS
+    } else if group.members.iter().any(|it| it.client_id.starts_with("connector-consumer-")) {
+        CONNECT_STALL_MS
+    } else {
+        STALL_MS
+    }
+}
 
 pub(super) async fn findings(
     client: &AdminClient,
@@ -31,110 +86,45 @@ pub(super) async fn findings(
     if facts.is_held() {
         return Ok(findings);
     }
-    let is_behind =
-        |it: &PartitionOffsets| it.owner.is_some() && it.committed.unwrap_or(it.start).max(it.start) < it.end;
+    let is_self_assigned = facts.is_self_assigned();
+    let is_behind = |it: &PartitionOffsets| {
+        let is_consumed = it.owner.is_some() || (is_self_assigned && it.committed >= Some(it.start));
+        is_consumed && it.next() < it.end && it.share_lag != Some(0)
+    };
     let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect_btree();
-    findings.extend(pending_offsets(client, facts).await);
-    findings.extend(open_transactions(client, facts, &mut behind).await?);
-    // The start offset of a share group stays at its oldest unacknowledged record while the group advances.
-    if facts.group.state == "Stable" && facts.group.group_type != GroupType::Share {
-        findings.extend(stalls(client, facts, with_old_backlog(client, facts, behind).await?).await?);
+    findings.extend(transactions::pending_offsets(client, facts).await?);
+    findings.extend(transactions::open_transactions(client, facts, &mut behind).await?);
+    findings.extend(rewinds(facts, &mut behind));
+    if facts.group.state == "Stable" || is_self_assigned {
+        findings.extend(stalls(client, facts, &behind).await?);
     }
     Ok(findings)
 }
 
-/// The transactional id and the age of the transaction of each producer, as far as the user may describe them.
-async fn describe_transactions(
-    client: &AdminClient,
-    facts: &Facts,
-    producers: BTreeSet<i64>,
-) -> BTreeMap<i64, (String, Ms)> {
-    let producers: Vec<_> = producers.into_iter().take(TRANSACTIONS_DESCRIBED_MAX).collect();
-    let mut found = BTreeMap::new();
-    for listing in transactions::list(client, &[], &producers).await.unwrap_or_default() {
-        if let Some(start) =
-            transactions::describe(client, &listing.id).await.ok().and_then(|it| it.start_time_ms)
-        {
-            found.insert(listing.producer_id, (listing.id, facts.age(start)));
+/// Finds the partitions that a member reads again and again, and removes them from `behind`: their offsets move, but do not advance.
+fn rewinds(facts: &Facts, behind: &mut Selection<'_>) -> Option<Finding> {
+    let mut evidence = Vec::new();
+    for (partition, it) in &facts.activity.as_ref()?.rewinds {
+        let age = facts.age(it.last_time_ms);
+        if it.count > 1 && age <= it.interval_ms.saturating_mul(2).max(STALL_MS) {
+            behind.remove(partition);
+            let (topic, index) = partition;
+            evidence.push(format!(
+                "The offset of {topic}-{index} went back {} times, the last {} ago.",
+                it.count,
+                duration(age)
+            ));
         }
     }
-    found
-}
-
-fn transaction_text(producer: i64, known: Option<&(String, Ms)>) -> String {
-    match known {
-        Some((id, age)) => format!("transaction {id} of producer {producer}, open for {}", duration(*age)),
-        None => format!("an open transaction of producer {producer}"),
-    }
-}
-
-/// Transactions that last milliseconds are normal.
-fn severity_of(age: Ms) -> Severity {
-    if age >= STALL_MS { Severity::Problem } else { Severity::Info }
-}
-
-async fn pending_offsets(client: &AdminClient, facts: &Facts) -> Option<Finding> {
-    let pending = facts.activity.as_ref().map(|it| &it.pending_offsets).filter(|it| !it.is_empty())?;
-    let known = describe_transactions(client, facts, pending.values().copied().collect_btree()).await;
-    let evidence = pending.iter().map(|((topic, index), producer)| {
-        format!(
-            "An offset of {topic}-{index} is part of {}.",
-            transaction_text(*producer, known.get(producer))
+    (!evidence.is_empty()).then(|| {
+        finding(
+            "OFFSET_REWINDING",
+            Severity::Warning,
+            "A member keeps committing earlier offsets, so the group reads the same records again.",
+            evidence,
+            "Check the client's log for an error after which it seeks back.",
         )
-    });
-    Some(finding(
-        "PENDING_TRANSACTIONAL_OFFSETS",
-        severity_of(known.values().map(|it| it.1).max().unwrap_or(0)),
-        "An open transaction holds offsets of the group, and a member that is assigned those partitions waits until it ends.",
-        evidence.collect(),
-        "The transaction ends when its producer commits, or after its transaction.timeout.ms. `ottla txn list` shows it.",
-    ))
-}
-
-/// Finds the partitions in which the group has reached the last stable offset, and removes them from `behind`.
-async fn open_transactions(
-    client: &AdminClient,
-    facts: &Facts,
-    behind: &mut Selection<'_>,
-) -> Result<Option<Finding>, AdminError> {
-    let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
-    let mut blocked = Vec::new();
-    // DescribeProducers needs Read on the topic. Without it, the partition is reported as stalled.
-    for (partition, producers) in transactions::producers(client, &partitions).await? {
-        let open = producers.into_iter().flatten().filter(|it| it.current_txn_start_offset >= 0);
-        let (Some(first), Some(it)) =
-            (open.min_by_key(|it| it.current_txn_start_offset), behind.get(&partition))
-        else {
-            continue;
-        };
-        // A consumer's position may stop before the marker of the previous transaction. One that is further on reads uncommitted.
-        if (0..=1).contains(&first.current_txn_start_offset.saturating_sub(it.committed.unwrap_or(it.start)))
-        {
-            behind.remove(&partition);
-            blocked.push((partition, first));
-        }
-    }
-    let Some(((topic, index), _)) = blocked.first() else { return Ok(None) };
-    let known =
-        describe_transactions(client, facts, blocked.iter().map(|it| it.1.producer_id.0).collect_btree())
-            .await;
-    let ages = blocked
-        .iter()
-        .map(|(_, it)| known.get(&it.producer_id.0).map_or(facts.age(it.last_timestamp), |it| it.1));
-    let evidence = blocked.iter().map(|((topic, index), it)| {
-        let transaction = transaction_text(it.producer_id.0, known.get(&it.producer_id.0));
-        format!(
-            "The last stable offset of {topic}-{index} is held at {} by {transaction}.",
-            it.current_txn_start_offset
-        )
-    });
-    Ok(Some(finding(
-        "OPEN_TRANSACTION",
-        severity_of(ages.max().unwrap_or(0)),
-        "The group has reached an open transaction, which consumers with isolation.level=read_committed cannot read past.",
-        evidence.collect(),
-        format!("Run `ottla explain partition {}`.", last_argument(&format!("{topic}-{index}"))),
-    )))
+    })
 }
 
 /// When the members got their partitions, if that is known.
@@ -143,15 +133,15 @@ fn assigned_at(facts: &Facts) -> Option<Ms> {
     Some(last.time_ms.saturating_add(last.duration_ms.unwrap_or(0)))
 }
 
-/// Keeps the partitions whose oldest unconsumed record is older than a stall. Newer records may await the next commit.
+/// The partitions whose oldest unconsumed record is known to be older than a stall. Newer records may await the next commit.
 async fn with_old_backlog<'a>(
     client: &AdminClient,
     facts: &Facts,
-    mut behind: Selection<'a>,
-) -> Result<Selection<'a>, AdminError> {
+    behind: &Selection<'a>,
+) -> Result<BTreeSet<&'a Partition>, AdminError> {
     let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
-    let recent =
-        topics::offsets_at(client, &partitions, facts.now_ms.saturating_sub(STALL_MS).max(0)).await?;
+    let since = facts.now_ms.saturating_sub(stall_ms(&facts.group)).max(0);
+    let recent = topics::offsets_at(client, &partitions, since).await?;
     // Without a commit, auto.offset.reset may have skipped everything from before the assignment.
     let uncommitted: Vec<Partition> =
         partitions.into_iter().filter(|it| behind[it].committed.is_none()).collect();
@@ -159,14 +149,15 @@ async fn with_old_backlog<'a>(
         Some(at) => topics::offsets_at(client, &uncommitted, at.max(0)).await?,
         None => BTreeMap::new(),
     };
-    behind.retain(|partition, it| {
-        let first_new = || since_assignment.get(*partition)?.clone().ok().filter(|offset| *offset >= 0);
-        let (Some(next), Some(Ok(recent))) = (it.committed.or_else(first_new), recent.get(*partition)) else {
+    let old = behind.iter().filter(|(partition, it)| {
+        let first_new = || since_assignment.get(**partition)?.clone().ok().filter(|offset| *offset >= 0);
+        let (Some(next), Some(Ok(recent))) = (it.committed.or_else(first_new), recent.get(**partition))
+        else {
             return false;
         };
         *recent < 0 || next < *recent
     });
-    Ok(behind)
+    Ok(old.map(|(partition, _)| *partition).collect_btree())
 }
 
 fn position_text((topic, index): &Partition, it: &PartitionOffsets) -> String {
@@ -177,88 +168,155 @@ fn position_text((topic, index): &Partition, it: &PartitionOffsets) -> String {
     }
 }
 
+/// The progress of each partition.
+async fn observe<'a>(
+    client: &AdminClient,
+    facts: &Facts,
+    behind: &Selection<'a>,
+) -> Result<BTreeMap<&'a Partition, Progress>, AdminError> {
+    let (stall_ms, last_commits) = (stall_ms(&facts.group), last_commits_by_member(facts));
+    let old = with_old_backlog(client, facts, behind).await?;
+    let (mut observations, mut watched) = (BTreeMap::new(), Selection::new());
+    for (&partition, &it) in behind {
+        let last_commit = owner_id(it).and_then(|id| last_commits.get(id).copied());
+        // The members of a share group acknowledge records instead of committing.
+        let last_sign =
+            last_commit.max(assigned_at(facts)).filter(|_| facts.group.group_type != GroupType::Share);
+        let observation = Observation {
+            has_old_backlog: old.contains(partition),
+            silence_ms: last_sign.map(|at| facts.age(at)),
+            has_recent_commit: last_commit.is_some_and(|at| facts.age(at) < stall_ms),
+            ..Observation::default()
+        };
+        if matches!(observation.progress(stall_ms), Progress::NotMoving | Progress::Unknown) {
+            watched.insert(partition, it);
+        }
+        observations.insert(partition, observation);
+    }
+    let moved = watch(client, facts, &watched).await?;
+    let members: BTreeSet<_> = moved.iter().map(|it| owner_id(behind[*it])).collect_btree();
+    let progress = observations.into_iter().map(|(partition, it): (&Partition, Observation)| {
+        let (has_moved, has_member_moved) =
+            (moved.contains(partition), members.contains(&owner_id(behind[partition])));
+        (partition, Observation { has_moved, has_member_moved, ..it }.progress(stall_ms))
+    });
+    Ok(progress.collect_btree())
+}
+
 async fn stalls(
     client: &AdminClient,
     facts: &Facts,
-    mut lagging: Selection<'_>,
+    behind: &Selection<'_>,
 ) -> Result<Vec<Finding>, AdminError> {
-    let mut findings = Vec::new();
-    let mut silent = Vec::new();
-    // A member that works through one partition may leave its others alone for a while, so members are judged as a whole.
-    let last_commits = last_commits_by_member(facts);
-    lagging.retain(|partition, it| {
-        let last_commit = owner_id(it).and_then(|id| last_commits.get(id).copied());
-        let silence =
-            last_commit.max(assigned_at(facts)).map(|at| facts.age(at)).filter(|ms| *ms >= STALL_MS);
-        silent.extend(silence.map(|ms| {
-            format!("{}. There was no commit for {}.", position_text(partition, it), duration(ms))
-        }));
-        silence.is_none()
-    });
-    if !silent.is_empty() {
-        findings.push(finding(
+    let mut progress = observe(client, facts, behind).await?;
+    // A client that cannot fetch looks like one that is blocked, so its fetch is tried before it is blamed.
+    let halted = progress.iter().filter(|(_, it)| !matches!(it, Progress::KeepsUp | Progress::Lags));
+    let positions: Vec<_> =
+        halted.map(|(partition, _)| ((*partition).clone(), behind[*partition].next())).collect();
+    let (mut failed, mut untried) = (Vec::new(), BTreeMap::new());
+    for ((partition, offset), outcome) in
+        positions.iter().zip(Box::pin(reading::at(client, &positions)).await)
+    {
+        if matches!(outcome, Reading::Failed(_) | Reading::LastMarker) {
+            progress.retain(|it, _| *it != partition);
+            failed.extend(outcome.evidence(partition, *offset));
+        } else {
+            untried.extend(outcome.evidence(partition, *offset).map(|line| (partition, format!(" {line}"))));
+        }
+    }
+    let (mut silent, mut stuck, mut unknown, mut moving) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let unmoved = format!(" It did not advance in {} s.", WATCH.as_secs());
+    for (partition, it) in progress {
+        let (list, detail) = match it {
+            Progress::KeepsUp => continue,
+            Progress::Lags => (&mut moving, String::new()),
+            Progress::NotCommitting(ms) => {
+                (&mut silent, format!(" There was no commit for {}.", duration(ms)))
+            }
+            Progress::NotMoving => (&mut stuck, unmoved.clone()),
+            Progress::Unknown => (&mut unknown, unmoved.clone()),
+        };
+        let fetch = untried.get(partition).map_or("", String::as_str);
+        list.push(format!("{}.{detail}{fetch}", position_text(partition, behind[partition])));
+    }
+    let stall = duration(stall_ms(&facts.group));
+    let findings = [
+        finding(
+            "FETCH_FAILS",
+            Severity::Problem,
+            "The records at the group's offsets cannot be fetched.",
+            failed,
+            reading::FAILED_STEP,
+        ),
+        finding(
             "MEMBER_NOT_COMMITTING",
             Severity::Problem,
             "A member sends heartbeats, but does not commit although records are waiting.",
             silent,
             "Take a thread dump of that client: its processing may be blocked. With enable.auto.commit=false, check that it commits.",
-        ));
-    }
-    let started = Instant::now();
-    let advancing = watch(client, facts, &lagging).await?;
-    let watched = duration(Ms::try_from(started.elapsed().as_millis()).unwrap_or(Ms::MAX));
-    let (moving, stuck): (Vec<_>, Vec<_>) =
-        lagging.into_iter().partition(|(_, it)| advancing.contains(&owner_id(it)));
-    if !stuck.is_empty() {
-        findings.push(finding(
+        ),
+        finding(
             "OFFSET_NOT_MOVING",
             Severity::Warning,
             "Committed offsets do not move although records are waiting.",
-            stuck.iter().map(|(partition, it)| format!("{}. It did not move in {watched}.", position_text(partition, it))).collect(),
+            stuck,
+            not_moving_step(facts),
+        ),
+        finding(
+            UNKNOWN,
+            Severity::Info,
+            "Whether the group advances is unknown: records are waiting, and its offsets did not move while they were watched.",
+            unknown,
             format!(
-                "Check the client's log for a record that it retries. `ottla groups seek --live --topic TOPIC:PARTITION --shift-by 1 {}` \
-                 skips one record.",
-                facts.argument()
+                "Compare these offsets with `ottla groups describe` in {stall}. If they are the same, check the client's log, unless \
+                 auto.offset.reset has made it skip these records."
             ),
-        ));
-    }
-    if !moving.is_empty() {
-        findings.push(finding(
+        ),
+        finding(
             "LAGGING",
             Severity::Info,
-            format!("The group advances, but is more than {} behind.", duration(STALL_MS)),
-            moving.iter().map(|(partition, it)| format!("{}.", position_text(partition, it))).collect(),
+            format!("The group advances, but is more than {stall} behind."),
+            moving,
             "If the lag keeps growing, speed up the processing or add consumers.",
-        ));
-    }
-    Ok(findings)
+        ),
+    ];
+    Ok(findings.into_iter().filter(|it| !it.evidence.is_empty()).collect())
 }
 
-/// Returns the members that move an offset. It stops as soon as each member has committed again.
+fn not_moving_step(facts: &Facts) -> String {
+    if facts.group.group_type == GroupType::Share {
+        return "Check that the members poll, and that they acknowledge their records.".to_owned();
+    }
+    let mut step = "Check the client's log for a record that it retries.".to_owned();
+    if !facts.is_self_assigned() {
+        let group = facts.argument();
+        step += &format!(
+            " `ottla groups seek --live --topic TOPIC:PARTITION --shift-by 1 {group}` skips one record."
+        );
+    }
+    step
+}
+
+/// Returns the partitions that advance. It stops as soon as all have.
 async fn watch<'a>(
     client: &AdminClient,
     facts: &Facts,
     partitions: &Selection<'a>,
-) -> Result<BTreeSet<Option<&'a str>>, AdminError> {
-    let (started, mut advancing) = (Instant::now(), BTreeSet::new());
-    let mut silent: BTreeSet<_> = partitions.values().copied().map(owner_id).collect_btree();
-    while !silent.is_empty() && started.elapsed() < WATCH {
+) -> Result<BTreeSet<&'a Partition>, AdminError> {
+    let (started, mut moved) = (Instant::now(), BTreeSet::new());
+    while moved.len() < partitions.len() && started.elapsed() < WATCH {
         sleep(WATCH_INTERVAL).await;
-        let activity = match facts.activity {
-            Some(_) => group_control::activity(client, &facts.group.id).await?,
-            None => None,
-        };
         let committed = group_offsets::committed(client, &facts.group).await?;
-        for (&partition, &it) in partitions {
-            let has_moved = committed.get(partition).and_then(|it| it.offset) != it.committed;
-            let last_commit = activity.as_ref().and_then(|it| it.last_commits.get(partition));
-            advancing.extend(has_moved.then(|| owner_id(it)));
-            if has_moved || last_commit.is_some_and(|at| *at > facts.now_ms) {
-                silent.remove(&owner_id(it));
+        for (&partition, &before) in partitions {
+            let Some(now) = committed.get(partition) else { continue };
+            // The offset of a share group stays at its oldest unacknowledged record while the group advances.
+            let has_less_lag = now.lag.zip(before.share_lag).is_some_and(|(now, before)| now < before);
+            if now.offset > Some(before.next()) || has_less_lag {
+                moved.insert(partition);
             }
         }
     }
-    Ok(advancing)
+    Ok(moved)
 }
 
 fn owner_id(partition: &PartitionOffsets) -> Option<&str> {
@@ -271,4 +329,36 @@ fn last_commits_by_member(facts: &Facts) -> BTreeMap<&str, Ms> {
         Some((member.id.as_str(), *member.assignment.iter().filter_map(|it| commits.get(it)).max()?))
     });
     last_commits.collect_btree()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_that_did_not_move_never_counts_as_advancing() {
+        for bits in 0..16 {
+            let it = Observation {
+                has_old_backlog: bits & 1 != 0,
+                silence_ms: (bits & 2 != 0).then_some(20_000),
+                has_recent_commit: bits & 4 != 0,
+                has_member_moved: bits & 8 != 0,
+                has_moved: false,
+            };
+            assert!(!matches!(it.progress(STALL_MS), Progress::KeepsUp | Progress::Lags), "{it:?}");
+        }
+    }
+
+    #[test]
+    fn the_commit_interval_of_streams_is_not_a_stall() {
+        let between_commits =
+            Observation { silence_ms: Some(29_000), has_recent_commit: true, ..Observation::default() };
+        let classic = Group { assignor: "stream".to_owned(), ..Group::default() };
+        for group in [classic, Group { group_type: GroupType::Streams, ..Group::default() }] {
+            let catching_up = Observation { has_old_backlog: true, ..between_commits };
+            let blocked = Observation { silence_ms: Some(100_000), has_recent_commit: false, ..catching_up };
+            let progress = [between_commits, catching_up, blocked].map(|it| it.progress(stall_ms(&group)));
+            assert_eq!(progress, [Progress::KeepsUp, Progress::Unknown, Progress::NotCommitting(100_000)]);
+        }
+    }
 }

@@ -36,9 +36,16 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         );
         let last = rebalances[0];
         let member = last.member.as_ref().map_or_else(String::new, |it| format!(": {it}"));
+        let severity = if *cause == RebalanceCause::GroupTooLarge && facts.group.state != "Stable" {
+            Severity::Problem
+        } else if is_fault && is_recent(last) {
+            Severity::Warning
+        } else {
+            Severity::Info
+        };
         finding(
             cause.code(),
-            if is_fault && is_recent(last) { Severity::Warning } else { Severity::Info },
+            severity,
             format!("{} {} ago{member}.", cause.summary(), duration(facts.age(last.time_ms))),
             rebalances.iter().map(|it| evidence(facts, it, *cause)).collect(),
             next_step(*cause),
@@ -95,6 +102,10 @@ fn next_step(cause: RebalanceCause) -> &'static str {
         }
         RebalanceCause::OperatorHold | RebalanceCause::OperatorSeek | RebalanceCause::OperatorResume => {
             "No action is needed. The coordinator's log names the operator."
+        }
+        RebalanceCause::GroupTooLarge => {
+            "Restarting the clients does not help. A classic group is stored in one record: raise its limit with `ottla configs set \
+             --topic __consumer_offsets max.message.bytes=BYTES`, or use group.protocol=consumer, which stores each member apart."
         }
         RebalanceCause::Other => {
             "The coordinator's log has the reason, after \"Preparing to rebalance group\"."

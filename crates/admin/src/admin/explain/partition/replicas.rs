@@ -36,6 +36,8 @@ pub(super) struct Replica {
     pub(super) broker: NodeId,
     /// The controller knows that the broker or the log directory is offline.
     pub(super) is_listed_offline: bool,
+    /// The broker has responded, although it may be fenced.
+    pub(super) is_running: bool,
     /// `None` if the broker is offline.
     pub(super) activity: Option<Result<ReplicaActivity, ProbeError>>,
 }
@@ -47,12 +49,11 @@ impl Replica {
         is_listed_offline: bool,
         activity: Option<Result<ReplicaActivity, ProbeError>>,
     ) -> Replica {
-        let is_fenced = is_listed_offline
-            && matches!(
-                activity,
-                Some(Err(ProbeError::Unreachable(_)) | Ok(ReplicaActivity { error_code: 0, .. }))
-            );
-        Replica { broker, is_listed_offline, activity: activity.filter(|_| !is_fenced) }
+        let is_running = !matches!(activity, None | Some(Err(ProbeError::Unreachable(_))));
+        let has_no_fault =
+            matches!(activity, Some(Ok(ReplicaActivity { error_code: 0, is_directory_missing: false, .. })));
+        let is_fenced = is_listed_offline && (!is_running || has_no_fault);
+        Replica { broker, is_listed_offline, is_running, activity: activity.filter(|_| !is_fenced) }
     }
 
     fn report(&self) -> Option<&ReplicaActivity> {
@@ -65,14 +66,17 @@ impl Replica {
     }
 
     fn has_offline_log(&self) -> bool {
-        let is_reported =
-            self.report().is_some_and(|it| it.error_code == ErrorCode::KafkaStorageError.code());
+        let is_reported = self.report().is_some_and(|it| {
+            it.is_directory_missing || it.error_code == ErrorCode::KafkaStorageError.code()
+        });
         self.activity.is_some() && (self.is_listed_offline || is_reported)
     }
 
     fn state(&self) -> String {
         let state = match &self.activity {
+            None if self.is_running => "its broker runs, but is fenced".to_owned(),
             None => "its broker is offline".to_owned(),
+            Some(Ok(it)) if it.is_directory_missing => "its log directory is missing".to_owned(),
             Some(Ok(it)) if it.error_code == 0 => {
                 format!("log end offset {}, {}", it.log_end_offset, bytes(it.local_bytes))
             }
@@ -165,7 +169,7 @@ impl PartitionFacts {
             "For its disk usage, run `ottla explain topic {}`. For its brokers, run `ottla explain cluster`.",
             last_argument(&self.topic)
         );
-        let cause = format!("{} has a leader and a complete ISR.", self.name());
+        let cause = format!("{} has a leader and a complete ISR, and serves reads.", self.name());
         let evidence = self.summary().into_iter().chain(self.replicas.iter().map(Replica::state));
         Finding::new("HEALTHY", Severity::Info, cause, evidence.collect(), next_step)
     }
@@ -220,7 +224,9 @@ impl PartitionFacts {
                 self.name()
             ),
             evidence.collect(),
-            format!("Bring back one of the replicas {candidates}. See docs/runbooks/partition-offline.md."),
+            format!(
+                "Bring back one of the replicas {candidates}: the next findings say how. See docs/runbooks/partition-offline.md."
+            ),
         )
     }
 
@@ -303,15 +309,34 @@ impl PartitionFacts {
         let (broker, name) = (replica.broker, self.name());
         let mut evidence: Vec<_> = [replica.state()].into_iter().chain(self.progress(broker)).collect();
         let throttled_by = self.throttled_by(replica);
-        let (code, cause, next_step) = if replica.activity.is_none() {
+        let (code, cause, next_step) = if replica.activity.is_none() && replica.is_running {
+            (
+                "REPLICA_OFFLINE",
+                format!(
+                    "Broker {broker} runs, but its replica is offline: the broker is fenced, or has not finished starting."
+                ),
+                format!(
+                    "Read the log of broker {broker}, which says whether it reaches a controller, is registered, and has its log directories."
+                ),
+            )
+        } else if replica.activity.is_none() {
             (
                 "REPLICA_OFFLINE",
                 format!(
                     "Broker {broker} is offline: it has stopped, or the controller has fenced it for missing heartbeats."
                 ),
                 format!(
-                    "Start broker {broker}, or restart it if it runs but was unregistered. If it is gone for good, move its replicas with `ottla cluster drain {broker}`."
+                    "If the process of broker {broker} has exited, start it. If it runs, read its log: it may not reach a controller, or need a restart because it was unregistered. If it is gone for good, move its replicas with `ottla cluster drain {broker}`."
                 ),
+            )
+        } else if replica.report().is_some_and(|it| it.is_directory_missing) {
+            (
+                "LOG_DIRECTORY_MISSING",
+                format!(
+                    "Broker {broker} is online, but lacks the log directory that stored {name}: its disk was replaced or is not mounted."
+                ),
+                "Mount the old disk again, or let another replica lead. See docs/runbooks/disk-replaced.md."
+                    .to_owned(),
             )
         } else if replica.report().is_some_and(|it| it.has_missing_files) {
             (

@@ -19,7 +19,7 @@ fn facts(isr: &[NodeId], fetched_ms_ago: Ms) -> PartitionFacts {
             followers: vec![follower(2, 100), follower(3, 60)],
             ..ReplicaActivity::default()
         };
-        Replica { broker, is_listed_offline: false, activity: Some(Ok(activity)) }
+        Replica { broker, is_listed_offline: false, is_running: true, activity: Some(Ok(activity)) }
     };
     PartitionFacts {
         topic: "orders".to_owned(),
@@ -120,6 +120,21 @@ fn a_broker_that_was_just_fenced_has_no_failed_log_directory() {
         let mut facts = facts(&[1, 2], 10);
         facts.replicas[2] = Replica::new(3, true, Some(activity));
         assert_eq!(codes(&facts), ["UNDER_REPLICATED", expected]);
+    }
+}
+
+#[test]
+fn a_broker_that_responds_is_not_to_be_started() {
+    for (is_directory_missing, expected) in [(true, "LOG_DIRECTORY_MISSING"), (false, "REPLICA_OFFLINE")] {
+        let mut facts = facts(&[1, 2], 10);
+        let activity = ReplicaActivity { is_directory_missing, ..ReplicaActivity::default() };
+        facts.replicas[2] = Replica::new(3, true, Some(Ok(activity)));
+        let found = &facts.findings()[1];
+        assert_eq!(found.code, expected);
+        assert!(
+            !found.cause.contains("3 is offline") && !found.next_step.to_lowercase().contains("start"),
+            "{found:?}"
+        );
     }
 }
 

@@ -67,6 +67,30 @@ fn a_classic_group_names_the_member_that_it_evicts_and_the_reason_of_one_that_le
 }
 
 #[test]
+fn rewinds_are_counted_until_the_group_gets_past_them() {
+    let mut shard = TestShard::new();
+    let member = shard.rebalance(join("", "range", &[]), b"").0.member;
+    let mut rewinds_after = |offsets: &[i64]| {
+        offsets.iter().for_each(|offset| assert_eq!(shard.commit(&member, 1, *offset), Ok(())));
+        shard.activity().topics[0].partitions[0].rewinds
+    };
+    assert_eq!(rewinds_after(&[0, 5, 10, 10]), 0);
+    assert_eq!(rewinds_after(&[0, 5, 10, 0, 10, 3]), 3);
+    assert_eq!(rewinds_after(&[50, 40]), 1);
+}
+
+#[test]
+fn members_that_leave_do_not_evict_the_entry_of_a_group_that_is_too_large() {
+    let (mut activity, id) = (Activity::default(), GroupId::from("g"));
+    activity.push(&id, entry(RebalanceCause::GroupTooLarge, 1, MemberIdentity::default(), 0));
+    for _ in 0..2 * REBALANCES_MAX {
+        activity.push(&id, entry(RebalanceCause::MemberLeft, 2, MemberIdentity::default(), 0));
+    }
+    let kept = &activity.history(&id).rebalances;
+    assert_eq!((kept.len(), kept[0].cause), (REBALANCES_MAX, RebalanceCause::GroupTooLarge as i8));
+}
+
+#[test]
 fn a_share_group_has_a_history() {
     let mut shard = TestShard::new();
     shard.join_share_group();

@@ -31,6 +31,15 @@ pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<Descr
     if let Some(history) = soft.activity.groups.get(id) {
         response.rebalances = history.rebalances.iter().rev().cloned().collect();
         response.rejected_commits = history.rejections.iter().rev().cloned().collect();
+        for it in &history.rewinds {
+            let topic = response.topics.iter_mut().filter(|topic| topic.name == it.topic);
+            if let Some(commit) =
+                topic.flat_map(|topic| &mut topic.partitions).find(|commit| commit.index == it.index)
+            {
+                (commit.rewinds, commit.rewind_time_ms, commit.rewind_interval_ms) =
+                    (it.count, it.time_ms, it.interval_ms);
+            }
+        }
         if is_settled(group) {
             settle(&mut response.rebalances, history.progress_at);
         }
@@ -81,10 +90,7 @@ fn commits(hard: &Hard, id: &GroupId) -> Vec<TopicCommits> {
     let mut topics: BTreeMap<&TopicName, BTreeMap<PartitionIndex, PartitionCommit>> = BTreeMap::new();
     for (topic, partitions) in hard.offsets.of(id).into_iter().flatten() {
         let commits = partitions.iter().map(|(&index, offset)| {
-            (
-                index,
-                PartitionCommit { index, commit_time_ms: offset.commit_timestamp, pending_producer_id: -1 },
-            )
+            (index, PartitionCommit { index, commit_time_ms: offset.commit_timestamp, ..Default::default() })
         });
         topics.insert(topic, commits.collect_btree());
     }

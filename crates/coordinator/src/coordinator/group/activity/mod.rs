@@ -13,16 +13,20 @@ pub use describe::describe;
 use super::classic;
 use super::command::OffsetCommit;
 use super::consumer;
-use super::state::GroupId;
+use super::state::{GroupId, Hard};
 use crate::schema::messages::describe_group_activity::{
     AwaitedMember, AwaitedStep, MemberIdentity, RebalanceCause, RebalanceEntry, RejectedCommits,
 };
 use crate::telemetry::text::shortened;
-use crate::types::{ErrorCode, Ms};
+use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicName};
 
 pub(super) const REBALANCES_MAX: usize = 16;
 /// Pairs of a member and an error.
 const REJECTIONS_MAX: usize = 4;
+/// Partitions whose offset went back.
+const REWINDS_MAX: usize = 4;
+/// Rewinds that are further apart are not a loop.
+const REWIND_INTERVAL_MAX_MS: Ms = 600_000;
 pub(super) const AWAITED_MEMBERS_MAX: usize = 100;
 /// Ids and reasons come from clients, and may have 32 KiB each.
 pub(super) const TEXT_BYTES_MAX: usize = 255;
@@ -44,6 +48,7 @@ struct History {
     /// The oldest first.
     rebalances: Vec<RebalanceEntry>,
     rejections: Vec<RejectedCommits>,
+    rewinds: Vec<Rewinds>,
     /// When a member of a consumer, share or streams group last moved towards its target.
     progress_at: Ms,
     /// When the last two plain commits of clients that are not members arrived, the newer first.
@@ -52,6 +57,18 @@ struct History {
     unnamed_txn_commit: Ms,
     /// When a member last joined the group while it was empty, on the monotonic clock.
     first_join: Option<Ms>,
+}
+
+/// The commits that moved a partition's offset back, without progress in between.
+#[derive(Debug)]
+struct Rewinds {
+    topic: TopicName,
+    index: PartitionIndex,
+    count: i32,
+    /// The offset that the last of them replaced, its time, and the time since the one before.
+    from: Offset,
+    time_ms: Ms,
+    interval_ms: Ms,
 }
 
 /// What happened to a classic group during one command.
@@ -138,7 +155,13 @@ impl Activity {
         if let Some(reason) = self.request_reason.as_ref().filter(|_| !is_eviction) {
             apply_reason(&mut entry, reason);
         }
-        push_bounded(&mut self.history(id).rebalances, entry, REBALANCES_MAX);
+        let rebalances = &mut self.history(id).rebalances;
+        // Every member of a group that is too large fails and leaves, and their entries must not evict the cause.
+        let too_large = rebalances.iter().rposition(|it| it.cause == RebalanceCause::GroupTooLarge as i8);
+        if rebalances.len() >= REBALANCES_MAX && too_large == Some(0) {
+            rebalances.remove(1);
+        }
+        push_bounded(rebalances, entry, REBALANCES_MAX);
     }
 
     pub(super) fn record_classic(&mut self, id: &GroupId, events: Vec<ClassicEvent>) {
@@ -170,6 +193,37 @@ impl Activity {
         let count = known.map_or(0, |at| history.rejections.remove(at).count).saturating_add(1);
         let rejections = RejectedCommits { member, error_code: error.code(), count, last_time_ms: now };
         push_bounded(&mut history.rejections, rejections, REJECTIONS_MAX);
+    }
+
+    /// Notes the offsets of an accepted commit that are below the committed ones. A client that watches the offsets would take the
+    /// climb after each rewind for progress.
+    pub(super) fn record_rewinds(&mut self, hard: &Hard, commit: &OffsetCommit, now: Ms) {
+        let Some(committed) = hard.offsets.of(&commit.group) else { return };
+        for topic in &commit.topics {
+            let Some(offsets) = committed.get(&topic.name) else { continue };
+            for partition in &topic.partitions {
+                let Some(from) =
+                    offsets.get(&partition.index).map(|it| it.offset).filter(|it| *it > partition.offset)
+                else {
+                    continue;
+                };
+                let (rewinds, index) = (&mut self.history(&commit.group).rewinds, partition.index);
+                let known = rewinds.iter().position(|it| it.index == index && it.topic == topic.name);
+                let is_current = |it: &Rewinds| now.saturating_sub(it.time_ms) <= REWIND_INTERVAL_MAX_MS;
+                let last = known
+                    .map(|at| rewinds.remove(at))
+                    .filter(|it| is_current(it) && partition.offset < it.from);
+                rewinds.retain(is_current);
+                // If more partitions loop than are kept, evicting each in turn would leave none with a count above 1.
+                if rewinds.len() < REWINDS_MAX {
+                    let (count, interval_ms) = last
+                        .map_or((1, 0), |it| (it.count.saturating_add(1), now.saturating_sub(it.time_ms)));
+                    let entry =
+                        Rewinds { topic: topic.name.clone(), index, count, from, time_ms: now, interval_ms };
+                    push_bounded(rewinds, entry, REWINDS_MAX);
+                }
+            }
+        }
     }
 
     pub(super) fn record_non_member_commit(&mut self, commit: &OffsetCommit, now: Ms) {

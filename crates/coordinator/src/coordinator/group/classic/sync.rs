@@ -54,7 +54,7 @@ impl Step<'_, '_> {
         let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
         if !self.is_writable(&record) {
             self.refuse_syncs(group, ErrorCode::UnknownServerError);
-            group.record_cause(RebalanceCause::Other, None, self.cx.now);
+            group.record_cause(RebalanceCause::GroupTooLarge, None, self.cx.now);
             self.prepare_rebalance(group, "the assignment exceeds the maximum record size");
             return;
         }

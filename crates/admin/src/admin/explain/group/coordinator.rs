@@ -1,0 +1,146 @@
+//! Finds out whether a group has a coordinator, and if not, why.
+//!
+//! FindCoordinator creates `__consumer_offsets`, so it is sent only once that topic is known to exist.
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+
+use super::finding;
+use crate::admin::configs::ConfigKind;
+use crate::admin::explain::probe::{self, QUICK, SLOW, Settings};
+use crate::admin::explain::{Finding, Severity};
+use crate::admin::groups::{self, Group};
+use crate::admin::items::{has_code, only};
+use crate::admin::topics::{self, Topic};
+use crate::admin::{AdminClient, AdminError, Target};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::schema::api::DescribeGroupsRequest;
+use crate::schema::text;
+use crate::telemetry::text::counted;
+use crate::types::{ErrorCode, NodeId};
+
+const REPLICATION_FACTOR: &str = "offsets.topic.replication.factor";
+/// The code of the finding that the group's requests fail before they reach a coordinator.
+pub const UNAVAILABLE: &str = "COORDINATOR_UNAVAILABLE";
+/// The code of the finding that the group does not exist.
+pub const NOT_FOUND: &str = "GROUP_NOT_FOUND";
+
+/// The group, or the finding that says why it cannot be described.
+pub(super) async fn describe(client: &AdminClient, id: &str) -> Result<Result<Group, Finding>, AdminError> {
+    let brokers = client.retrying(async || client.broker_ids().await).await?;
+    if let Err(responses) = ask_brokers(client, &brokers, id).await {
+        match offsets_topic(client).await?.error.map(|it| it.code) {
+            None => {}
+            Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(Err(without_topic(client, &brokers).await));
+            }
+            Some(code) => {
+                let unknown = format!("The state of {CONSUMER_OFFSETS} is unknown: {}.", code.name());
+                let step = format!("Run this command as a user with Describe on topic {CONSUMER_OFFSETS}.");
+                return Ok(Err(unavailable([unknown].into_iter().chain(responses).collect(), step)));
+            }
+        }
+    }
+    let described = probe::within(client, SLOW, Box::pin(groups::describe(client, id))).await;
+    if has_code(&described, ErrorCode::GroupIdNotFound) {
+        return Ok(Err(not_found(vec!["Its coordinator has no members and no offsets for it.".to_owned()])));
+    }
+    match described {
+        Err(error) if error.is_retriable() => Ok(Err(failing(client, &error).await)),
+        other => other.map(Ok),
+    }
+}
+
+/// Succeeds as soon as a broker responds as the coordinator, or denies access. Otherwise it returns what each broker said.
+async fn ask_brokers(client: &AdminClient, brokers: &[NodeId], id: &str) -> Result<(), Vec<String>> {
+    let request = DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
+    let ask = async |broker: &NodeId| {
+        let response =
+            probe::within(client, QUICK, client.call(Target::Broker(*broker), 0..=5, &request)).await;
+        let why =
+            match response.and_then(|it| only(it.groups)).map(|it| ErrorCode::from_answer(it.error_code)) {
+                Ok(code @ (ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)) => {
+                    code.name().to_owned()
+                }
+                Ok(_) => return None,
+                Err(error) => error.to_string(),
+            };
+        Some(format!("Broker {broker}: {why}."))
+    };
+    let mut calls: FuturesUnordered<_> = brokers.iter().map(ask).collect();
+    let mut responses = Vec::new();
+    while let Some(response) = calls.next().await {
+        let Some(why) = response else { return Ok(()) };
+        responses.push(why);
+    }
+    responses.sort();
+    Err(responses)
+}
+
+async fn offsets_topic(client: &AdminClient) -> Result<Topic, AdminError> {
+    only(topics::describe(client, Some(&[CONSUMER_OFFSETS.to_owned()])).await?)
+}
+
+async fn without_topic(client: &AdminClient, brokers: &[NodeId]) -> Finding {
+    let mut evidence =
+        vec![format!("The topic {CONSUMER_OFFSETS}, which stores all groups, does not exist.")];
+    let settings = match brokers.first() {
+        Some(id) => Settings::of(client, Target::Broker(*id), ConfigKind::Broker, &id.to_string()).await,
+        None => Settings::default(),
+    };
+    let online = brokers.len();
+    match settings.number(REPLICATION_FACTOR) {
+        Some(factor) if factor > online as i64 => {
+            evidence.push(format!(
+                "It cannot be created: {REPLICATION_FACTOR}={factor}, but the cluster has {}.",
+                counted(online, "online broker")
+            ));
+            let step = format!(
+                "Bring the cluster to {factor} online brokers, or set {REPLICATION_FACTOR}={online} in every broker's file and restart them."
+            );
+            return unavailable(evidence, step);
+        }
+        Some(_) => {}
+        None => evidence.push(format!(
+            "Whether {REPLICATION_FACTOR} lets brokers create it is unknown without DescribeConfigs on the cluster."
+        )),
+    }
+    let step = format!(
+        "Brokers create that topic for the first consumer. If one is running, check its bootstrap.servers, and search the brokers' logs \
+         for {CONSUMER_OFFSETS}."
+    );
+    Finding { next_step: step, ..not_found(evidence) }
+}
+
+async fn failing(client: &AdminClient, error: &AdminError) -> Finding {
+    let why = match error {
+        AdminError::Kafka(error) => error.code.name().to_owned(),
+        other => other.to_string(),
+    };
+    let mut evidence = vec![format!("Describing the group failed: {why}.")];
+    let topic = probe::within(client, QUICK, offsets_topic(client)).await;
+    let partitions = topic.map(|it| it.partitions).unwrap_or_default();
+    let offline: Vec<_> = partitions.iter().filter(|it| it.leader.is_none()).map(|it| it.index).collect();
+    evidence.extend(offline.iter().map(|index| format!("{CONSUMER_OFFSETS}-{index} has no leader.")));
+    let step = match offline.first() {
+        Some(index) => format!("Run `ottla explain partition {CONSUMER_OFFSETS}-{index}`."),
+        None => format!("The cause is unknown from here. Search the brokers' logs for {CONSUMER_OFFSETS}."),
+    };
+    unavailable(evidence, step)
+}
+
+fn unavailable(evidence: Vec<String>, next_step: String) -> Finding {
+    let cause = "No coordinator serves the group, so its consumers can neither join nor commit.";
+    finding(UNAVAILABLE, Severity::Problem, cause, evidence, next_step)
+}
+
+fn not_found(evidence: Vec<String>) -> Finding {
+    finding(
+        NOT_FOUND,
+        Severity::Problem,
+        "The group does not exist.",
+        evidence,
+        "Compare the consumers' group.id with `ottla groups list`. An empty group is deleted when its offsets expire \
+         (offsets.retention.minutes).",
+    )
+}

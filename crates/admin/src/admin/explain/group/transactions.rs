@@ -1,0 +1,173 @@
+//! Findings about the open transactions that a group waits for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::progress::Selection;
+use super::{Facts, STALL_MS, finding};
+use crate::admin::explain::{Finding, Severity};
+use crate::admin::items::Partition;
+use crate::admin::text::{duration, last_argument};
+use crate::admin::transactions::{self, Transaction};
+use crate::admin::{AdminClient, AdminError, group_control};
+use crate::schema::api::describe_producers_response::ProducerState;
+use crate::types::{CollectBTree, Ms};
+
+/// Each costs a request.
+const DESCRIBED_MAX: usize = 10;
+
+/// The transactional id and the current transaction of each producer, as far as the user may describe them.
+type Known = BTreeMap<i64, (String, Transaction)>;
+
+async fn describe(client: &AdminClient, producers: BTreeSet<i64>) -> Known {
+    let producers: Vec<_> = producers.into_iter().take(DESCRIBED_MAX).collect();
+    let mut found = Known::new();
+    for listing in transactions::list(client, &[], &producers).await.unwrap_or_default() {
+        if let Ok(transaction) = transactions::describe(client, &listing.id).await {
+            found.insert(listing.producer_id, (listing.id, transaction));
+        }
+    }
+    found
+}
+
+/// The id and the start of the producer's open transaction. It must include `partition`: a producer that has left a hanging
+/// transaction there goes on with others, whose age says nothing about it.
+fn owner<'a>(known: &'a Known, producer: i64, partition: Option<&Partition>) -> Option<(&'a str, Ms)> {
+    let (id, transaction) = known.get(&producer)?;
+    let is_open = transaction.state == "Ongoing" || transaction.state.starts_with("Prepare");
+    let has_partition = partition
+        .is_none_or(|(topic, index)| transaction.partitions.get(topic).is_some_and(|it| it.contains(index)));
+    Some((id.as_str(), transaction.start_time_ms.filter(|_| is_open && has_partition)?))
+}
+
+/// The text and the severity for one transaction. Those that last milliseconds are normal.
+fn assess(facts: &Facts, producer: i64, owner: Option<(&str, Ms)>) -> (String, Severity) {
+    match owner.map(|(id, start)| (id, facts.age(start))) {
+        Some((id, age)) => (
+            format!("transaction {id} of producer {producer}, open for {}", duration(age)),
+            if age >= STALL_MS { Severity::Problem } else { Severity::Info },
+        ),
+        None => (
+            format!(
+                "a transaction of producer {producer} whose age is unknown: it hangs, or you may not describe its transactional id"
+            ),
+            Severity::Warning,
+        ),
+    }
+}
+
+pub(super) async fn pending_offsets(
+    client: &AdminClient,
+    facts: &Facts,
+) -> Result<Option<Finding>, AdminError> {
+    let Some(before) = facts.activity.as_ref().filter(|it| !it.pending_offsets.is_empty()) else {
+        return Ok(None);
+    };
+    let known = describe(client, before.pending_offsets.values().copied().collect_btree()).await;
+    // A transaction that has ended since the first request would pass for a hanging one.
+    let after = group_control::activity(client, &facts.group.id).await?.unwrap_or_default();
+    let (mut evidence, mut worst) = (Vec::new(), Severity::Info);
+    for (partition, producer) in &before.pending_offsets {
+        if after.pending_offsets.get(partition) == Some(producer)
+            && after.last_commits.get(partition) == before.last_commits.get(partition)
+        {
+            let (transaction, severity) = assess(facts, *producer, owner(&known, *producer, None));
+            evidence.push(format!("An offset of {}-{} is part of {transaction}.", partition.0, partition.1));
+            worst = worst.min(severity);
+        }
+    }
+    Ok((!evidence.is_empty()).then(|| {
+        finding(
+            "PENDING_TRANSACTIONAL_OFFSETS",
+            worst,
+            "An open transaction holds offsets of the group, and a member that is assigned those partitions waits until it ends.",
+            evidence,
+            "The transaction ends when its producer commits, or after its transaction.timeout.ms. `ottla txn list` shows it.",
+        )
+    }))
+}
+
+/// The oldest open transaction of each partition. DescribeProducers needs Read on the topic: without it, the partition is left out.
+async fn oldest_open(
+    client: &AdminClient,
+    partitions: &[Partition],
+) -> Result<BTreeMap<Partition, ProducerState>, AdminError> {
+    let found = transactions::producers(client, partitions).await?.into_iter().filter_map(
+        |(partition, producers)| {
+            let open = producers.into_iter().flatten().filter(|it| it.current_txn_start_offset >= 0);
+            Some((partition, open.min_by_key(|it| it.current_txn_start_offset)?))
+        },
+    );
+    Ok(found.collect_btree())
+}
+
+/// Finds the partitions in which the group has reached the last stable offset, and removes them from `behind`.
+pub(super) async fn open_transactions(
+    client: &AdminClient,
+    facts: &Facts,
+    behind: &mut Selection<'_>,
+) -> Result<Option<Finding>, AdminError> {
+    let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
+    let mut blocked = oldest_open(client, &partitions).await?;
+    // A consumer's position may stop before the marker of the previous transaction. One that is further on reads uncommitted.
+    blocked.retain(|partition, first| {
+        behind
+            .get(partition)
+            .is_some_and(|it| (0..=1).contains(&first.current_txn_start_offset.saturating_sub(it.next())))
+    });
+    if blocked.is_empty() {
+        return Ok(None);
+    }
+    behind.retain(|partition, _| !blocked.contains_key(*partition));
+    let known = describe(client, blocked.values().map(|it| it.producer_id.0).collect_btree()).await;
+    // A transaction that has ended since the first request would pass for a hanging one.
+    let after = oldest_open(client, &blocked.keys().cloned().collect::<Vec<_>>()).await?;
+    let mut found = Vec::new();
+    for (partition, it) in &blocked {
+        let (producer, offset) = (it.producer_id.0, it.current_txn_start_offset);
+        if after.get(partition).is_some_and(|it| it.current_txn_start_offset == offset) {
+            let (transaction, mut severity) =
+                assess(facts, producer, owner(&known, producer, Some(partition)));
+            if severity == Severity::Warning && facts.age(it.last_timestamp) >= STALL_MS {
+                severity = Severity::Problem;
+            }
+            let name = format!("{}-{}", partition.0, partition.1);
+            let line = format!("The last stable offset of {name} is held at {offset} by {transaction}.");
+            found.push((severity, name, line));
+        }
+    }
+    found.sort_by_key(|it| it.0);
+    Ok(found.first().map(|(severity, name, _)| {
+        finding(
+            "OPEN_TRANSACTION",
+            *severity,
+            "The group has reached an open transaction, which consumers with isolation.level=read_committed cannot read past.",
+            found.iter().map(|it| it.2.clone()).collect(),
+            format!("Run `ottla explain partition {}`.", last_argument(name)),
+        )
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_producers_transaction_in_other_partitions_is_not_the_one_that_blocks() {
+        let known = |state: &str| {
+            let transaction = Transaction {
+                coordinator: 1,
+                producer_id: 7,
+                producer_epoch: 3,
+                state: state.to_owned(),
+                timeout_ms: 60_000,
+                start_time_ms: Some(500),
+                partitions: [("orders".to_owned(), vec![1])].into(),
+            };
+            Known::from([(7, ("billing".to_owned(), transaction))])
+        };
+        let partition = |index| ("orders".to_owned(), index);
+        assert_eq!(owner(&known("Ongoing"), 7, Some(&partition(1))), Some(("billing", 500)));
+        assert_eq!(owner(&known("Ongoing"), 7, Some(&partition(0))), None);
+        assert_eq!(owner(&known("CompleteCommit"), 7, None), None);
+    }
+}
