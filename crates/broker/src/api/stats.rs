@@ -127,7 +127,7 @@ struct PaddedStripe(Mutex<Stripe>);
 pub(crate) type ConnectionKind = [Arc<str>; 3];
 
 /// The lag of all groups that a broker coordinates, which the monitor computes periodically.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct LagTotals {
     pub records: i64,
     pub seconds_max: f64,
