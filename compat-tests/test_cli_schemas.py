@@ -136,10 +136,13 @@ def test_a_takeover_is_safe_only_if_both_registries_respond_alike(node, new_brok
         registry.register(":.moved:money", MONEY, schemaType="PROTOBUF", metadata={"properties": {"team": "a"}})
         registry.register(":.moved:paid", PAYMENT, schemaType="PROTOBUF", references=[{"name": "money.proto", "subject": "money", "version": 1}])
     assert schemas(node, "check-takeover", registry_url(old), *flags) == {"safe": True, "subjects": 2, "versions": 2, "differences": [], "unchecked": []}
+    assert "compared with itself" in cli(node, "schemas", "check-takeover", registry_url(node), *flags).stderr
+    Registry(node).call("PUT", "/mode/:.moved:paid", {"mode": "READONLY"})
     Registry(old).register(":.moved:orders", ORDER)
     Registry(node).register(":.moved:orders", ORDER | {"doc": "other"})
     flags[-1] = f"-Xschema.registry.url={registry_url(old)}"
-    assert "subject :.moved:orders version 1 (version: schema)" in cli(node, "schemas", "check-takeover", registry_url(old), *flags, status=1).stdout
+    report = cli(node, "schemas", "check-takeover", registry_url(old), *flags, status=1).stdout
+    assert "subject :.moved:orders version 1 (version: schema)" in report and "subject :.moved:paid (mode)" in report
 
 
 def test_a_file_is_the_same_schema_however_it_was_saved(node, tmp_path):

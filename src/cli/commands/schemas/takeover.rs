@@ -2,7 +2,7 @@
 
 use crate::admin::AdminError;
 use crate::admin::schemas::SchemaClient;
-use crate::admin::schemas::takeover::{Place, check_takeover};
+use crate::admin::schemas::takeover::{Place, check_takeover, look_identical};
 use crate::cli::commands::output::Output;
 use crate::telemetry::text::counted;
 
@@ -18,6 +18,10 @@ pub(super) async fn check(
     drop(progress);
     if !report.safe {
         out.set_failed();
+    } else if look_identical(old, new).await {
+        out.warn_once(
+            "Both registries report the same cluster id and release, so one may have been compared with itself. Check the old registry's URL",
+        );
     }
     out.result(&report, |out| {
         let shown = |value: &str| if value.is_empty() { "-".to_owned() } else { value.to_owned() };

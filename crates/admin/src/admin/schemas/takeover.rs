@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::client::segment;
 use super::document::{SchemaEntry, number, string};
 use super::transport::malformed;
-use super::{SchemaClient, if_found, subject};
+use super::{SchemaClient, Setting, if_found, subject};
 use crate::admin::AdminError;
 use crate::schema_format::{KeyLevel, PrintStyle, SchemaType};
 use crate::telemetry::text::shortened;
@@ -21,7 +21,7 @@ const CONSECUTIVE_OUTAGES_MAX: usize = 3;
 const LISTED_MAX: usize = 1_000_000;
 const VALUE_BYTES_MAX: usize = 300;
 /// The settings that decide look-ups and registrations, with the value that a missing one has.
-const SETTINGS: [(&str, &str); 11] = [
+const SETTINGS: [(&str, &str); 12] = [
     ("compatibilityLevel", "BACKWARD"),
     ("compatibilityPolicy", "STRICT"),
     ("compatibilityGroup", ""),
@@ -29,11 +29,14 @@ const SETTINGS: [(&str, &str); 11] = [
     ("normalize", ""),
     ("validateFields", ""),
     ("validateNewSchemas", "true"),
+    ("validateRules", ""),
     ("defaultMetadata", ""),
     ("overrideMetadata", ""),
     ("defaultRuleSet", ""),
     ("overrideRuleSet", ""),
 ];
+/// Their default is their strictest value, so no client stops if only the new registry has them.
+const RELAXING_SETTINGS: [&str; 2] = ["compatibilityPolicy", "validateNewSchemas"];
 
 /// What a finding is about. Without a subject, it is about the whole registry.
 #[derive(Clone, Default, Serialize)]
@@ -84,7 +87,8 @@ pub async fn check_takeover(
             "The old registry lists no subjects. Check its URL, and the rights of the user",
         );
     }
-    let of_registry = check.settings("/config", &[]).await;
+    let mut of_registry = check.settings("/config", &[]).await;
+    of_registry.extend(check.mode(Some(context).filter(|it| !it.is_empty()), &[]).await);
     for (done, name) in old_subjects.union(&new_subjects).enumerate() {
         progress(done.min(old_subjects.len()), old_subjects.len());
         check.place = Place { subject: Some(name.clone()), ..Place::default() };
@@ -102,6 +106,17 @@ pub async fn check_takeover(
     }
     let report = check.report;
     Ok(TakeoverReport { safe: report.differences.is_empty() && report.unchecked.is_empty(), ..report })
+}
+
+/// Whether both report the same cluster and release, as two addresses of one registry do. Clusters can share an id, so this is no proof.
+pub async fn look_identical(old: &SchemaClient, new: &SchemaClient) -> bool {
+    for path in ["/v1/metadata/version", "/v1/metadata/id"] {
+        let responses = join(old.call("GET", path, ""), new.call("GET", path, "")).await;
+        if !matches!(responses, (Ok(old), Ok(new)) if old == new) {
+            return false;
+        }
+    }
+    true
 }
 
 async fn subjects(client: &SchemaClient, context: &str) -> Result<BTreeSet<String>, AdminError> {
@@ -186,6 +201,7 @@ impl Comparison<'_> {
             self.compare("live versions", &format!("{old_live:?}"), &format!("{new_live:?}"));
         }
         self.settings(&format!("/config/{encoded}?defaultToGlobal=true"), of_registry).await;
+        self.mode(Some(name), of_registry).await;
         for version in old.intersection(&new) {
             self.place.version = Some(*version);
             if self.has_stopped() {
@@ -209,11 +225,12 @@ impl Comparison<'_> {
         Some((old, new.map_err(|error| self.failed("versions", "new", &error)).ok()?))
     }
 
-    /// Compares the settings that the old registry reports. Its defaults may come from its properties file, which a move leaves behind.
+    /// Compares the settings in effect. The old registry's defaults may come from its properties file, which a move leaves behind.
     async fn settings(&mut self, path: &str, reported: &[SettingDifference]) -> Vec<SettingDifference> {
         let Some((old, new)) = self.ask("config", path, None, false).await else { return Vec::new() };
         let mut differences = Vec::new();
-        for (name, default) in SETTINGS.into_iter().filter(|(name, _)| !old[*name].is_null()) {
+        let matters = |name: &str| !old[name].is_null() || !RELAXING_SETTINGS.contains(&name);
+        for (name, default) in SETTINGS.into_iter().filter(|it| matters(it.0)) {
             let [old, new] =
                 [&old[name], &new[name]].map(|it| if it.is_null() { default.to_owned() } else { plain(it) });
             let difference = (name, old, new);
@@ -223,6 +240,24 @@ impl Comparison<'_> {
             }
         }
         differences
+    }
+
+    /// A new registry that stays in READONLY or IMPORT rejects the next version of every serializer. Some old registries have no modes,
+    /// so the old one is asked only then.
+    async fn mode(
+        &mut self,
+        scope: Option<&str>,
+        reported: &[SettingDifference],
+    ) -> Option<SettingDifference> {
+        let new = self.new.setting(Setting::Mode, scope).await;
+        let new =
+            new.map_err(|error| self.failed("mode", "new", &error)).ok().filter(|it| it != "READWRITE")?;
+        let old = self.old.setting(Setting::Mode, scope).await;
+        let difference = ("mode", old.map_err(|error| self.failed("mode", "old", &error)).ok()?, new);
+        if !reported.contains(&difference) {
+            self.compare("mode", &difference.1, &difference.2);
+        }
+        Some(difference)
     }
 
     async fn version(&mut self, name: &str, encoded: &str, version: i32) {

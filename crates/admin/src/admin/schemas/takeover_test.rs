@@ -43,6 +43,7 @@ impl Transport for MockRegistry {
             _ if path.starts_with("/subjects?") => json!(["b"]),
             _ if path.contains("/versions?") => json!([1]),
             _ if path.starts_with("/config") => json!({"compatibilityLevel": "FULL"}),
+            _ if path.starts_with("/mode") => json!({"mode": "READWRITE"}),
             _ => entry(),
         };
         let (status, body) = self.0(path).unwrap_or((200, usual));
@@ -99,6 +100,20 @@ async fn each_kind_of_difference_is_reported() {
     for (new, expected) in cases {
         assert_eq!(findings(|_| None, new).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_setting_or_mode_of_only_the_new_registry_is_reported_if_it_can_stop_a_client() {
+    let config: Override = |path| {
+        let config = json!({"compatibilityLevel": "FULL", "normalize": true, "validateRules": true, "validateNewSchemas": false});
+        path.starts_with("/config/b").then_some((200, config))
+    };
+    assert_eq!(findings(|_| None, config).await, ["b config: normalize", "b config: validateRules"]);
+    let importing: Override = |path| path.starts_with("/mode").then(|| (200, json!({"mode": "IMPORT"})));
+    assert_eq!(findings(|_| None, importing).await, ["- mode"]);
+    assert!(findings(importing, |_| None).await.is_empty());
+    let frozen: Override = |path| path.starts_with("/mode/b").then(|| (200, json!({"mode": "READONLY"})));
+    assert_eq!(findings(|_| None, frozen).await, ["b mode"]);
 }
 
 #[tokio::test]
