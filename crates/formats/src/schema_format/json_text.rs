@@ -137,6 +137,28 @@ pub fn pretty(text: &str) -> String {
     out
 }
 
+/// The scalars, arrays and objects in JSON, without the keys.
+pub(super) fn count_values(text: &str) -> usize {
+    Tokens::new(text).fold(0, |count: usize, token| match token {
+        "]" | "}" | "," => count,
+        ":" => count.saturating_sub(1),
+        _ => count + 1,
+    })
+}
+
+/// Parses JSON without the items of its arrays and the members of its nested objects, whose tree can take a hundred times their text.
+pub fn top_level(text: &str) -> serde_json::Result<serde_json::Value> {
+    check_syntax(text)?;
+    let (kept_depth, mut depth) = (usize::from(text.trim_start().starts_with('{')), 0);
+    let kept = Tokens::new(text).filter(|token| {
+        depth -= usize::from(matches!(*token, "]" | "}"));
+        let is_kept = depth <= kept_depth;
+        depth += usize::from(matches!(*token, "[" | "{"));
+        is_kept
+    });
+    serde_json::from_str(&kept.collect::<String>())
+}
+
 /// Neither recurses nor builds the value.
 pub(super) fn check_syntax(text: &str) -> serde_json::Result<()> {
     serde_json::from_str::<IgnoredAny>(text).map(drop)
@@ -164,10 +186,12 @@ impl<'a> Tokens<'a> {
                 return Err(SchemaError::LimitExceeded(message));
             }
             "[" => {
-                let mut items = Vec::new();
+                // The default capacity is four items, which nested arrays of one item would keep.
+                let mut items = Vec::with_capacity(1);
                 while let Some(item) = self.value(depth + 1, depth_max)? {
                     items.push(item);
                 }
+                items.shrink_to_fit();
                 Json::Array(items)
             }
             "{" => self.object(depth + 1, depth_max)?,
@@ -184,7 +208,7 @@ impl<'a> Tokens<'a> {
     }
 
     fn object(&mut self, depth: usize, depth_max: usize) -> Result<Json, SchemaError> {
-        let (mut members, mut indexes) = (Vec::<(String, Json)>::new(), BTreeMap::new());
+        let (mut members, mut indexes) = (Vec::<(String, Json)>::with_capacity(1), BTreeMap::new());
         while let Some(Json::String(key)) = self.value(depth, depth_max)?
             && let Some(value) = self.value(depth, depth_max)?
         {
@@ -261,6 +285,14 @@ mod tests {
             assert!(matches!(Json::parse(&nested(depth)), Err(SchemaError::LimitExceeded(_))));
         }
         assert_eq!(pretty(&nested(1_000)), nested(1_000));
+    }
+
+    #[test]
+    fn the_top_level_has_empty_arrays_and_objects() {
+        let object = top_level(r#" {"a": "[", "b": [1, {"c": 2}], "d": {"e": []}}"#).unwrap();
+        assert_eq!(object, serde_json::json!({"a": "[", "b": [], "d": {}}));
+        assert_eq!(top_level("[1, [2]]").unwrap(), serde_json::json!([]));
+        assert!(top_level("[1, [2,]]").is_err());
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod json_schema;
 pub mod json_text;
 pub mod limits;
 mod protobuf;
+mod request_limits;
 mod schema;
 mod search;
 #[cfg(test)]
@@ -18,10 +19,11 @@ mod search_test;
 use std::sync::Arc;
 
 pub use limits::Budget;
+pub use request_limits::check_request_limits;
 pub use schema::*;
 pub use search::{KeyLevel, Normalization, Origin, Search, SearchKey};
 
-pub fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
+fn check_bytes(source: SchemaSource<'_>) -> Result<(), SchemaError> {
     let referenced_bytes = source.references.iter().map(|it| it.text.len()).sum();
     for (count, limit, unit) in [
         (source.text.len(), limits::SCHEMA_BYTES_MAX, "bytes"),
@@ -34,6 +36,11 @@ pub fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dy
             )));
         }
     }
+    Ok(())
+}
+
+pub fn parse(schema_type: SchemaType, source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
+    check_bytes(source)?;
     let source = SchemaSource { text: source.text.trim_start_matches('\u{feff}'), ..source };
     match schema_type {
         SchemaType::Avro => avro::parse(source),

@@ -90,7 +90,7 @@ pub fn detect_type(text: &str) -> Result<SchemaType, String> {
     // JSON after a comment or in a Markdown fence must not get the errors of the Protobuf parser.
     let first_line =
         text.lines().map(str::trim).find(|it| !it.is_empty() && !it.starts_with(['/', '*', '#', '`']));
-    let json: Value = match serde_json::from_str(text) {
+    let json = match json_text::top_level(text) {
         Ok(json) => json,
         Err(error) if first_line.is_some_and(|it| it.starts_with(['{', '[', '"'])) => {
             return Err(format!("it is not valid JSON: {error}"));

@@ -7,13 +7,11 @@ use super::request::context_name;
 use super::response::{HandlerResult, Outcome, respond, submit};
 use super::{RestCall, RestResponse};
 use crate::schema_registry::state::{
-    BoundedJson, Command, DEFAULT_CONTEXT, Deleted, JsonObject, Mode, RegistryError, RegistryState, qualify,
+    BoundedJson, Command, DEFAULT_CONTEXT, Deleted, JsonObject, Mode, RegistryError, RegistryState,
+    SETTINGS_BYTES_MAX, SettingsJson, qualify,
 };
 use crate::security::acl::Operation;
 
-const SETTINGS_BYTES_MAX: usize = 64 << 10;
-/// One level more than the metadata that it may hold.
-const SETTINGS_DEPTH_MAX: usize = 9;
 const CONTEXT_NOT_EMPTY: i32 = 42211;
 
 fn authorized_scope(call: &RestCall, operation: Operation) -> Result<String, Denial> {
@@ -23,7 +21,7 @@ fn authorized_scope(call: &RestCall, operation: Operation) -> Result<String, Den
 
 /// `code` is the error for a body that is too deep, or has too many arrays and objects.
 fn settings_body(call: &RestCall, code: i32) -> Result<JsonObject, RegistryError> {
-    match call.request.json_body::<BoundedJson<SETTINGS_BYTES_MAX, SETTINGS_DEPTH_MAX>>(SETTINGS_BYTES_MAX)? {
+    match call.request.json_body::<SettingsJson>(SETTINGS_BYTES_MAX)? {
         BoundedJson::Within(Value::Object(fields)) => Ok(fields),
         BoundedJson::Within(_) => Err(RegistryError::new(400, "The request body is not a JSON object")),
         BoundedJson::TooLarge => {

@@ -10,6 +10,7 @@ use super::error::{RegistryError, quoted};
 use super::query::Deleted;
 use super::references::SchemaParser;
 use super::replay::RegistryState;
+use super::settings::Mode;
 use super::version::{Reference, SchemaVersion};
 use crate::schema_format::limits::REFERENCES_MAX;
 use crate::schema_format::{self, Normalization, Schema, SchemaError, SchemaSource, SchemaType, Search};
@@ -30,7 +31,7 @@ pub(super) struct Candidate<'a> {
 
 pub(super) struct ParsedCandidate {
     pub(super) schema: Arc<dyn Schema>,
-    stored_text: OnceCell<String>,
+    stored_text: OnceCell<Result<String, RegistryError>>,
     /// Why only a more lenient registry accepts this schema. It can still be found and imported.
     pub(super) strict_error: Option<SchemaError>,
 }
@@ -94,6 +95,7 @@ impl<'a> Candidate<'a> {
 
     pub(super) fn parsed(&self) -> Result<&ParsedCandidate, RegistryError> {
         let parsed = self.parsed.get_or_init(|| {
+            self.check_limits(self.text)?;
             let (schema, strict_error) = match self.parse(self.text, false)? {
                 Ok(schema) => (schema, None),
                 Err(error) => (self.parse(self.text, true)?.map_err(|_| error.clone())?, Some(error)),
@@ -101,6 +103,21 @@ impl<'a> Candidate<'a> {
             Ok(ParsedCandidate { schema, stored_text: OnceCell::new(), strict_error })
         });
         parsed.as_ref().map_err(Clone::clone)
+    }
+
+    /// A subject with a larger schema from an earlier registry must keep working, so the limits apply neither to it nor to an import.
+    fn check_limits(&self, text: &str) -> Result<(), RegistryError> {
+        let check = |schema_type, text: &str, references: &[Reference]| -> Result<_, RegistryError> {
+            let references = self.state.resolve_references(self.subject, references)?;
+            let source = SchemaSource { text, references: &references, is_stored: false };
+            Ok(schema_format::check_request_limits(schema_type, source))
+        };
+        let Err(error) = check(self.schema_type, text, &self.references)? else { return Ok(()) };
+        let is_exempt = self.state.effective_mode(self.subject) == Mode::Import
+            || self.latest().is_some_and(|it| {
+                matches!(check(it.schema.schema_type, &it.schema.text, &it.schema.references), Ok(Err(_)))
+            });
+        if is_exempt { Ok(()) } else { Err(error.into()) }
     }
 
     /// The outer error is that of the references.
@@ -116,7 +133,12 @@ impl<'a> Candidate<'a> {
     /// The text of a new version.
     pub(super) fn stored_text(&self) -> Result<&str, RegistryError> {
         let parsed = self.parsed()?;
-        Ok(parsed.stored_text.get_or_init(|| parsed.schema.stored_text(self.search.normalization)))
+        let text = parsed.stored_text.get_or_init(|| {
+            // Printing can add to a schema, which would then exempt its subject from the limits.
+            let text = parsed.schema.stored_text(self.search.normalization);
+            self.check_limits(&text).map(|()| text)
+        });
+        text.as_deref().map_err(Clone::clone)
     }
 
     pub(super) fn normalizes(&self) -> bool {

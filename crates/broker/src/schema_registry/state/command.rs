@@ -6,12 +6,17 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+use super::bounded_json::BoundedJson;
 use super::contract::ContractJson;
 use super::error::{RegistryError, quoted};
 use super::version::Reference;
 use crate::schema_format::limits::REFERENCES_MAX;
 
 pub(crate) type JsonObject = Map<String, Value>;
+
+pub(crate) const SETTINGS_BYTES_MAX: usize = 64 << 10;
+/// It has one level more than the metadata that it may hold.
+pub(crate) type SettingsJson = BoundedJson<SETTINGS_BYTES_MAX, 9>;
 
 /// The version number that stands for `latest`.
 pub(crate) const LATEST: i32 = -1;
@@ -72,13 +77,25 @@ fn bounded_references<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<
     input.deserialize_any(ReferenceList)
 }
 
-/// What the sender of a registration has found. It spares the leader the search and the comparison, which would delay every other write.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// A forwarded command has the limits of its request.
+fn bounded_settings<'de, D: Deserializer<'de>>(input: D) -> Result<JsonObject, D::Error> {
+    match SettingsJson::deserialize(input)? {
+        BoundedJson::Within(Value::Object(fields)) => Ok(fields),
+        _ => Err(serde::de::Error::custom("the settings are not an object within the limits")),
+    }
+}
+
+/// What the sender of a registration has found. It spares the leader the parsing, the search and the comparison, which would delay
+/// every other write.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Precheck {
     /// A hash of the versions and settings for which the schema is new and compatible.
     pub(super) inputs: u64,
     /// The id that the schema already has in the context.
     pub(super) shared_id: Option<i32>,
+    /// The text of the new version. Without it, the leader parses the schema.
+    #[serde(default)]
+    pub(super) stored_text: Option<String>,
 }
 
 /// The user who set an alias, and its address.
@@ -113,6 +130,7 @@ pub(crate) enum Command {
     /// `update` is the body of the PUT request. Fields that it omits keep their values.
     SetConfig {
         scope: String,
+        #[serde(deserialize_with = "bounded_settings")]
         update: JsonObject,
         #[serde(default)]
         alias_setter: Option<AliasSetter>,

@@ -24,7 +24,7 @@ pub(crate) fn decide(
     let result = match command {
         Command::Register { subject, request, normalize, force, precheck } => {
             let registration = Registration::new(state, subject, request, *normalize, parser)?;
-            registration.write(&mut writer, *force, *precheck, now_ms)?
+            registration.write(&mut writer, *force, precheck.as_ref(), now_ms)?
         }
         Command::DeleteVersion { subject, version, permanent } => {
             writer.delete_version(subject, *version, *permanent)?

@@ -333,7 +333,7 @@ fn the_leader_compares_again_only_if_the_subject_has_changed() {
         request: body.clone(),
         normalize: false,
         force,
-        precheck: checked,
+        precheck: checked.clone(),
     };
     registry.parse_count.set(0);
     assert!(
@@ -342,6 +342,18 @@ fn the_leader_compares_again_only_if_the_subject_has_changed() {
     registry.register("s", avro("B")).unwrap();
     assert_eq!(registry.run(command(false)), Err(40901));
     assert_eq!(registry.run(command(true)).unwrap()["version"], 3);
+}
+
+#[test]
+fn the_leader_does_not_parse_a_schema_that_the_sender_has_checked() {
+    let mut registry = TestRegistry::default();
+    let checked = request(avro("a"));
+    let precheck =
+        Registration::new(&registry.state, "s", &checked, false, &registry).unwrap().check(false).ok();
+    let request = request(json!({"schema": "no parser accepts this"}));
+    let command =
+        Command::Register { subject: "s".into(), request, normalize: false, force: false, precheck };
+    assert_eq!(registry.run(command).unwrap()["schema"], avro("a")["schema"]);
 }
 
 #[test]
@@ -367,4 +379,18 @@ fn an_alias_keeps_its_setter_until_it_is_changed() {
     changed_by_earlier_release["alias"] = "v".into();
     registry.foreign(&subject_key("CONFIG", "s"), changed_by_earlier_release).unwrap();
     assert!(registry.state.alias_setter("s").is_none());
+}
+
+#[test]
+fn only_an_import_and_its_later_versions_may_exceed_the_limits_of_a_request() {
+    let large =
+        |doc: &str| json!({"schema": format!(r#"{{"type":"int","{doc}":[{}0]}}"#, "0,".repeat(100_000))});
+    let mut registry = TestRegistry::default();
+    assert_eq!(registry.register("s", large("a")), Err(RegistryError::TOO_LARGE));
+    registry.set_mode("s", "IMPORT", false).unwrap();
+    assert_eq!(registry.register("s", with(large("a"), json!({"id": 1}))), Ok((1, 1)));
+    registry.set_mode("s", "READWRITE", false).unwrap();
+    assert_eq!(registry.register("s", large("b")), Ok((2, 2)));
+    assert_eq!(registry.lookup("s", large("a")), Ok(1));
+    assert_eq!(registry.register("t", large("a")), Err(RegistryError::TOO_LARGE));
 }

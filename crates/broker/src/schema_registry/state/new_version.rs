@@ -15,6 +15,21 @@ const RESERVED_PROPERTY: &str = "confluent:reserved";
 
 impl Candidate<'_> {
     pub(super) fn check_new(&self) -> Result<(), RegistryError> {
+        self.check_references_and_rules()?;
+        let validates = self.flag("validateNewSchemas");
+        let parsed = self.parsed()?;
+        match &parsed.strict_error {
+            None => Ok(()),
+            Some(SchemaError::Invalid(_)) if self.tolerates_faults(validates) => {
+                // The lenient parser accepts more than the printer is known to keep.
+                self.parse(self.stored_text()?, true)?.map(drop).map_err(Into::into)
+            }
+            Some(error) => Err(error.clone().into()),
+        }
+    }
+
+    /// The part of [`Candidate::check_new`] that needs no parsing.
+    pub(super) fn check_references_and_rules(&self) -> Result<(), RegistryError> {
         let validates = self.flag("validateNewSchemas");
         for reference in &self.references {
             self.state.target(self.subject, reference, Deleted::included_if(validates == Some(false)))?;
@@ -27,15 +42,7 @@ impl Candidate<'_> {
             check_rule_semantics(&self.contract.rule_set())
                 .map_err(|it| RegistryError::invalid_schema(&it))?;
         }
-        let parsed = self.parsed()?;
-        match &parsed.strict_error {
-            None => Ok(()),
-            Some(SchemaError::Invalid(_)) if self.tolerates_faults(validates) => {
-                // The lenient parser accepts more than the printer is known to keep.
-                self.parse(self.stored_text()?, true)?.map(drop).map_err(Into::into)
-            }
-            Some(error) => Err(error.clone().into()),
-        }
+        Ok(())
     }
 
     /// A subject that a more lenient registry has filled must be able to get a next version.

@@ -72,7 +72,9 @@ impl<'a> Registration<'a> {
         self.check_mode()?;
         let version = if self.is_import { None } else { Some(self.assign(force, None)?) };
         let shared = version.filter(|it| it.id <= self.candidate.state.highest_id(it.context()));
-        Ok(Precheck { inputs: self.hash_of_inputs(), shared_id: shared.map(|it| it.id) })
+        let text = if self.is_import { None } else { Some(self.candidate.stored_text()?) };
+        let stored_text = text.filter(|it| it.len() <= SCHEMA_BYTES_MAX).map(str::to_owned);
+        Ok(Precheck { inputs: self.hash_of_inputs(), shared_id: shared.map(|it| it.id), stored_text })
     }
 
     /// Covers all that the search and the comparison read. An id stands for its schema, because it never names another.
@@ -113,7 +115,7 @@ impl<'a> Registration<'a> {
         &self,
         writer: &mut RecordWriter<'_>,
         force: bool,
-        precheck: Option<Precheck>,
+        precheck: Option<&Precheck>,
         now_ms: i64,
     ) -> Result<CommandResult, RegistryError> {
         let precheck = precheck.filter(|it| it.inputs == self.hash_of_inputs());
@@ -146,7 +148,7 @@ impl<'a> Registration<'a> {
         Ok(version.to_json().into())
     }
 
-    fn assign(&self, force: bool, precheck: Option<Precheck>) -> Result<SchemaVersion, RegistryError> {
+    fn assign(&self, force: bool, precheck: Option<&Precheck>) -> Result<SchemaVersion, RegistryError> {
         let Candidate { state, subject, .. } = self.candidate;
         let number = self.next_version()?;
         if let Some(wanted) =
@@ -156,7 +158,11 @@ impl<'a> Registration<'a> {
                 "the request has version {wanted}, but the next version is {number}"
             )));
         }
-        self.candidate.check_new()?;
+        let checked_text = precheck.and_then(|it| it.stored_text.as_deref());
+        match checked_text {
+            Some(_) => self.candidate.check_references_and_rules()?,
+            None => self.candidate.check_new()?,
+        }
         if !force && precheck.is_none() {
             self.check_compatibility()?;
         }
@@ -172,7 +178,7 @@ impl<'a> Registration<'a> {
         contract
             .check_merged(latest.map(|it| &it.contract), number)
             .map_err(|it| RegistryError::invalid_schema(&it))?;
-        let printed = self.schema(self.candidate.stored_text()?, &contract);
+        let printed = self.schema(checked_text.map_or_else(|| self.candidate.stored_text(), Ok)?, &contract);
         Ok(match self.holder(&printed, precheck)? {
             Some(holder) => self.new_version(number, holder.id, holder.schema.clone(), holder.origin),
             None => {
@@ -186,7 +192,7 @@ impl<'a> Registration<'a> {
     fn holder(
         &self,
         printed: &StoredSchema,
-        precheck: Option<Precheck>,
+        precheck: Option<&Precheck>,
     ) -> Result<Option<Arc<SchemaVersion>>, RegistryError> {
         let Candidate { state, subject, text, search, .. } = self.candidate;
         let with_text = |text: &str| {

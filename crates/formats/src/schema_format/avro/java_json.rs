@@ -10,7 +10,7 @@ pub(super) fn parse(text: &str) -> Result<Json, SchemaError> {
 }
 
 /// Replaces comments with spaces, so that errors keep their line and column.
-fn blank_comments(mut text: &str) -> String {
+pub(super) fn blank_comments(mut text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut is_in_string, mut is_escaped) = (false, false);
     while let Some(next) = text.chars().next() {

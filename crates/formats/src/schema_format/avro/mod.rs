@@ -43,6 +43,10 @@ pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaE
     Ok(Arc::new(parser::parse(source)?))
 }
 
+pub(super) fn count_values(text: &str) -> usize {
+    super::json_text::count_values(&java_json::blank_comments(text))
+}
+
 impl Schema for AvroSchema {
     fn schema_type(&self) -> SchemaType {
         SchemaType::Avro

@@ -268,7 +268,9 @@ impl Parser {
             }
         }
         let mut seen = BTreeSet::new();
-        aliases.retain(|alias| seen.insert(alias.clone()));
+        let mut is_first =
+            Vec::from_iter(aliases.iter().map(|alias| seen.insert(alias.as_str()))).into_iter();
+        aliases.retain(|_| is_first.next() == Some(true));
         let doc = json.get("doc").and_then(Json::as_str).map(str::to_owned);
         Ok(Attributes { doc, aliases, properties: properties(json, reserved) })
     }
@@ -276,7 +278,8 @@ impl Parser {
     fn full_name(&mut self, name: &str, namespace: &str) -> ParseResult<String> {
         let full = match name.rsplit_once('.').unwrap_or((namespace, name)) {
             ("", simple) => simple.to_owned(),
-            (namespace, simple) => format!("{namespace}.{simple}"),
+            // `format!` would allocate twice the length.
+            (namespace, simple) => [namespace, simple].join("."),
         };
         check_length(&full)?;
         self.name_bytes += full.len();

@@ -44,7 +44,10 @@ struct JsonSchema {
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
     let json = Json::parse(source.text)?;
     let title = json.get("title").and_then(Json::as_str).map(str::to_owned);
-    Ok(Arc::new(JsonSchema { canonical: json.to_string(), title, graph: compile::compile(source)? }))
+    let canonical = json.to_string();
+    // The compiler builds a tree of its own.
+    drop(json);
+    Ok(Arc::new(JsonSchema { canonical, title, graph: compile::compile(source)? }))
 }
 
 impl Schema for JsonSchema {

@@ -12,6 +12,8 @@ use crate::schema_format::limits::{Budget, BudgetExhausted};
 
 /// `regex` does not report the size of a program, so the first of these limits that it fits serves as its size.
 const PROGRAM_BYTES: [usize; 5] = [8 << 10, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
+/// A longer pattern is too large for the last of those limits, and its syntax tree takes over a hundred times its text.
+const TEXT_BYTES_MAX: usize = 128 << 10;
 /// The compiler of `regex` recurses.
 const NESTING_MAX: u32 = 50;
 /// Well below what a payload may cost per byte, because alternatives apply several patterns to one string.
@@ -91,6 +93,9 @@ fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Opt
     let folded = if text.contains("(?i") { tables + text.matches('[').count() } else { 0 };
     for limit in PROGRAM_BYTES {
         size.add(limit + 64 * text.len() + (tables << 13) + (folded << 18))?;
+        if text.len() > TEXT_BYTES_MAX {
+            break;
+        }
         let (syntax, config) =
             (syntax::Config::new().nest_limit(NESTING_MAX), NFA::config().nfa_size_limit(Some(limit)));
         let nfa = match NFA::compiler().syntax(syntax).configure(config).build(text) {

@@ -33,6 +33,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 
 use self::link::Linked;
 use self::print::{INDEX_NOTE, Order};
+pub(super) use self::source::count_declarations;
 use self::table::MessageTable;
 use super::limits::SCHEMA_BYTES_MAX;
 use super::{

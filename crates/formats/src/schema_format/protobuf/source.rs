@@ -19,14 +19,33 @@ pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD_NO_PAD.decode(text).ok().filter(|it| !it.is_empty())
 }
 
+/// Each statement, block, option and item of a list counts once. A map also declares a message with two fields.
+pub(in crate::schema_format) fn count_declarations(text: &str) -> usize {
+    if let Some(descriptor) = decode_base64(text) {
+        // The file itself is one of the messages.
+        return count_descriptor(&descriptor).map_or(0, |it| it.messages as usize - 1);
+    }
+    let weight = |word: &str| match word {
+        ";" | "{" | "[" | "," => 1,
+        "<" => 2,
+        _ => 0,
+    };
+    prepare_text(text).map_or(0, |text| words(&text).map(weight).sum())
+}
+
+fn malformed(cause: String) -> SchemaError {
+    invalid(&format!("the schema is neither .proto text nor a base64 FileDescriptorProto: {cause}"))
+}
+
+fn count_descriptor(bytes: &[u8]) -> Result<wire::Counts, SchemaError> {
+    let (tables, message) = builtin::descriptor_message("google.protobuf.FileDescriptorProto")?;
+    wire::validate(tables, message, bytes, &mut Budget::for_payload(bytes.len()))
+        .map_err(|it| malformed(it.to_string()))
+}
+
 /// The result lacks custom options, which prost's types cannot hold.
 pub(super) fn parse_descriptor(bytes: &[u8]) -> Result<FileDescriptorProto, SchemaError> {
-    let malformed = |cause: String| {
-        invalid(&format!("the schema is neither .proto text nor a base64 FileDescriptorProto: {cause}"))
-    };
-    let (tables, message) = builtin::descriptor_message("google.protobuf.FileDescriptorProto")?;
-    let counts = wire::validate(tables, message, bytes, &mut Budget::for_payload(bytes.len()));
-    let counts = counts.map_err(|it| malformed(it.to_string()))?;
+    let counts = count_descriptor(bytes)?;
     check_limit(counts.depth, BRACKET_DEPTH_MAX, "levels of nesting")?;
     check_limit(counts.messages as usize, TOKENS_MAX / 4, "elements in a descriptor")?;
     let file = FileDescriptorProto::decode(bytes).map_err(|it| malformed(it.to_string()))?;
