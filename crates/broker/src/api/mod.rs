@@ -20,6 +20,7 @@ mod errors;
 mod forwarding;
 pub mod groups;
 pub mod internal_topics;
+mod large_json;
 mod large_requests;
 pub(crate) mod memory_gauge;
 mod mutation_quota;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use crate::api::auto_create::auto_create;
-use crate::api::{Api, On, RequestContext};
+use crate::api::{Api, On, RequestContext, large_json};
 use crate::coordinator::group::mirror;
 use crate::coordinator::group::mirror::rpc::{GroupsCall, GroupsResult, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
@@ -16,6 +16,8 @@ use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// Bounds the memory of a request that names partitions which do not exist.
 const CONCURRENT_SHARDS: usize = 1024;
+/// A description takes hundreds of bytes, even of a group that does not exist. A mirror asks for 500 at a time.
+const DESCRIBED_GROUPS_MAX: usize = 10_000;
 
 /// Key 10043.
 #[doc(hidden)]
@@ -28,34 +30,43 @@ impl Api for MirrorGroups {
     const ON: On = On::InterBroker;
 
     async fn handle(cx: &RequestContext, request: MirrorGroupsRequest) -> MirrorResponse {
-        let result = match request.body::<GroupsCall>() {
-            Err(why) => return MirrorResponse::error(ErrorCode::InvalidRequest, &why),
-            Ok(GroupsCall::CreateOffsetsTopic) => {
-                auto_create(cx, [CONSUMER_OFFSETS].into_iter()).await;
-                GroupsResult::default()
-            }
-            Ok(GroupsCall::Bounds(topics)) => {
-                let replicas = Arc::clone(&cx.broker.replicas);
-                cx.broker.tasks.run_blocking(move || bounds(&replicas, &topics)).await.unwrap_or_default()
-            }
-            Ok(GroupsCall::Shards { mirror, sender, calls }) => {
-                if let Some(shard) = repeated_shard(&calls) {
-                    let why = format!("The request names {CONSUMER_OFFSETS}-{shard} more than once.");
-                    return MirrorResponse::error(ErrorCode::InvalidRequest, &why);
+        let result =
+            match large_json::parse(cx, request.json.len(), move || request.body::<GroupsCall>()).await {
+                Err(why) => return MirrorResponse::error(ErrorCode::InvalidRequest, &why),
+                Ok(GroupsCall::CreateOffsetsTopic) => {
+                    auto_create(cx, [CONSUMER_OFFSETS].into_iter()).await;
+                    GroupsResult::default()
                 }
-                let (mirror, mut calls, mut result) =
-                    (Arc::<str>::from(mirror), calls.into_iter(), GroupsResult::default());
-                // The sender treats a result with an error as incomplete.
-                while calls.len() > 0 && result.error.is_none() {
-                    let mut running = Vec::new();
-                    for (shard, call) in calls.by_ref().take(CONCURRENT_SHARDS) {
-                        running.push(call_shard(cx, shard, Arc::clone(&mirror), sender, call));
+                Ok(GroupsCall::Bounds(topics)) => {
+                    let replicas = Arc::clone(&cx.broker.replicas);
+                    cx.broker.tasks.run_blocking(move || bounds(&replicas, &topics)).await.unwrap_or_default()
+                }
+                Ok(GroupsCall::Shards { mirror, sender, calls }) => {
+                    if let Some(shard) = repeated_shard(&calls) {
+                        let why = format!("The request names {CONSUMER_OFFSETS}-{shard} more than once.");
+                        return MirrorResponse::error(ErrorCode::InvalidRequest, &why);
                     }
-                    result = join_all(running).await.into_iter().fold(result, GroupsResult::merge);
+                    let described = calls.iter().map(|(_, call)| match call {
+                        ShardCall::Describe(names) => names.len(),
+                        _ => 0,
+                    });
+                    if described.sum::<usize>() > DESCRIBED_GROUPS_MAX {
+                        let why = format!("A request describes at most {DESCRIBED_GROUPS_MAX} groups.");
+                        return MirrorResponse::error(ErrorCode::InvalidRequest, &why);
+                    }
+                    let (mirror, mut calls, mut result) =
+                        (Arc::<str>::from(mirror), calls.into_iter(), GroupsResult::default());
+                    // The sender treats a result with an error as incomplete.
+                    while calls.len() > 0 && result.error.is_none() {
+                        let mut running = Vec::new();
+                        for (shard, call) in calls.by_ref().take(CONCURRENT_SHARDS) {
+                            running.push(call_shard(cx, shard, Arc::clone(&mirror), sender, call));
+                        }
+                        result = join_all(running).await.into_iter().fold(result, GroupsResult::merge);
+                    }
+                    result
                 }
-                result
-            }
-        };
+            };
         MirrorResponse::ok(&result)
     }
 }

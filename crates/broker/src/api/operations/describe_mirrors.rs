@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::alter_mirror::failed;
 use crate::api::controller_gate::require_cluster;
 use crate::api::errors::invalid_request;
-use crate::api::{Api, On, RequestContext};
+use crate::api::{Api, On, RequestContext, large_json};
 use crate::controller::ApiError;
 use crate::schema::messages::mirror::{DescribeMirrorsRequest, MirrorResponse};
 use crate::schema::mirror::{BrokerMirrorReport, MirrorQuery, SkippedGroup, SyncStatus};
@@ -22,20 +22,21 @@ impl Api for DescribeMirrors {
     const ON: On = On::Broker;
 
     async fn handle(cx: &RequestContext, request: DescribeMirrorsRequest) -> MirrorResponse {
-        describe(cx, &request).await.map_or_else(|error| failed(&error), |report| MirrorResponse::ok(&report))
+        describe(cx, request).await.map_or_else(|error| failed(&error), |report| MirrorResponse::ok(&report))
     }
 }
 
 async fn describe(
     cx: &RequestContext,
-    request: &DescribeMirrorsRequest,
+    request: DescribeMirrorsRequest,
 ) -> Result<BrokerMirrorReport, ApiError> {
     // The mirror's coordinator needs the whole report of every broker.
     let is_node = cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
     if !is_node {
         require_cluster(cx, Operation::Describe)?;
     }
-    let query: MirrorQuery = request.body().map_err(invalid_request)?;
+    let query = large_json::parse(cx, request.json.len(), move || request.body::<MirrorQuery>());
+    let query = query.await.map_err(invalid_request)?;
     let mirroring = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
     let locked = || ApiError::new(ErrorCode::RequestTimedOut, "A partition is waiting for its disk.");
     let mut report = mirroring.query_in_time(query).await.ok_or_else(locked)?;

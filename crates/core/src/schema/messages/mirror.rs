@@ -7,26 +7,28 @@ use serde::de::DeserializeOwned;
 use crate::schema::mirror::{from_json, to_json};
 use crate::types::ErrorCode;
 
-/// The request guard does not count the memory of the parsed JSON, so each request also has a limit on its values.
+/// The request guard does not count the memory of the parsed JSON, so each request also has a limit on its values, and one on its
+/// containers: a map takes about 500 bytes, however short its text is.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 const MESSAGE_BYTES_MAX: usize = 4000;
 
-/// The number of array elements and object members in `json`. An empty array or object counts as one.
-fn count_values(json: &[u8]) -> usize {
-    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+/// Counts the array elements and object members in `json`, and its arrays and objects. An empty one also counts as a value.
+fn count_values(json: &[u8]) -> (usize, usize) {
+    let (mut bytes, mut is_in_string, mut commas, mut containers) = (json.iter(), false, 0, 0);
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),
             b'"' => is_in_string = !is_in_string,
-            b',' | b'[' | b'{' if !is_in_string => count += 1,
+            b',' if !is_in_string => commas += 1,
+            b'[' | b'{' if !is_in_string => containers += 1,
             _ => {}
         }
     }
-    count
+    (commas + containers, containers)
 }
 
 macro_rules! json_request {
-    ($(#[$meta:meta])* $name:ident, key $key:literal, values $values_max:literal) => {
+    ($(#[$meta:meta])* $name:ident, key $key:literal, values $values_max:literal, containers $containers_max:literal) => {
         message! {
             $(#[$meta])*
             $name [0] flexible [0+] {
@@ -46,8 +48,12 @@ macro_rules! json_request {
                 if self.json.len() > REQUEST_BYTES_MAX {
                     return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
                 }
-                if count_values(&self.json) > $values_max {
+                let (values, containers) = count_values(&self.json);
+                if values > $values_max {
                     return Err(format!("the request has more than {} JSON values", $values_max));
+                }
+                if containers > $containers_max {
+                    return Err(format!("the request has more than {} JSON arrays and objects", $containers_max));
                 }
                 from_json(&self.json)
             }
@@ -57,22 +63,22 @@ macro_rules! json_request {
 
 json_request! {
     /// Takes a `MirrorCommand` and returns a `MirrorCommandResult`.
-    AlterMirrorRequest, key 10040, values 1_250_000
+    AlterMirrorRequest, key 10040, values 1_250_000, containers 1_250_000
 }
 
 json_request! {
     /// Takes a `MirrorQuery` and returns a `BrokerMirrorReport`.
-    DescribeMirrorsRequest, key 10041, values 500_000
+    DescribeMirrorsRequest, key 10041, values 500_000, containers 500_000
 }
 
 json_request! {
     /// Takes a `SourceCheck` and returns a `SourceCheckResult`.
-    CheckMirrorSourceRequest, key 10042, values 100_000
+    CheckMirrorSourceRequest, key 10042, values 100_000, containers 100_000
 }
 
 json_request! {
     /// Passes the source's group offsets to a group coordinator.
-    MirrorGroupsRequest, key 10043, values 2_500_000
+    MirrorGroupsRequest, key 10043, values 2_500_000, containers 400_000
 }
 
 message! {
@@ -91,7 +97,7 @@ wire_message! { request ReadMirrorSourceRequest, key 10044, response MirrorRespo
 
 json_request! {
     /// Takes a list of `GapQuery`, and returns a `GapScan` for each.
-    DescribeLogGapsRequest, key 10045, values 500_000
+    DescribeLogGapsRequest, key 10045, values 500_000, containers 500_000
 }
 
 message! {
@@ -137,6 +143,6 @@ mod tests {
         };
         assert_eq!(parse(200_000), Ok(()));
         assert_eq!(parse(500_000), Err("the request has more than 500000 JSON values".to_owned()));
-        assert_eq!(count_values(br#"["a,\"[{\\",{"b":1}]"#), 3);
+        assert_eq!(count_values(br#"["a,\"[{\\",{"b":1}]"#), (3, 2));
     }
 }
