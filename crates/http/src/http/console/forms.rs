@@ -16,6 +16,10 @@ use super::guards::Rejection;
 pub(super) const PAGE_FORM: FormLimits = FormLimits { bytes_max: 4 << 20, fields_max: 10_000 };
 /// For the forms that are read before the user is known. A bearer token can have several kilobytes.
 pub(super) const LOGIN_FORM: FormLimits = FormLimits { bytes_max: 32 << 10, fields_max: 32 };
+/// A page splits a list into items and repeats a name in its links, which takes many times the memory of the text.
+const FIELD_BYTES_MAX: usize = 256 << 10;
+/// These hold a record, a schema, or an offset for each partition.
+const LONG_FIELDS: [&str; 5] = ["key", "value", "schema", "plan", "cursor"];
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
@@ -85,7 +89,16 @@ pub(super) async fn read(head: &Parts, body: Body, limits: FormLimits) -> Result
         .await
         .map_err(|_| incomplete(StatusCode::REQUEST_TIMEOUT))??;
     limits.check_fields(&bytes)?;
-    Ok(FormFields::parse(&[&bytes[..], query].join(&b'&')))
+    let fields = FormFields(
+        [&bytes[..], query].into_iter().flat_map(|it| form_urlencoded::parse(it).into_owned()).collect(),
+    );
+    if fields.iter().any(|(name, value)| value.len() > FIELD_BYTES_MAX && !LONG_FIELDS.contains(&name)) {
+        let detail = format!(
+            "A field other than a key, a value or a schema may have at most {FIELD_BYTES_MAX} bytes. Nothing was changed."
+        );
+        return Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, "The form is too large", detail));
+    }
+    Ok(fields)
 }
 
 /// Copies each frame and drops it. A frame of one byte would otherwise keep a whole read buffer of the connection allocated.

@@ -7,6 +7,9 @@ use super::context::Context;
 use super::text::{Url, visible};
 use super::view::Span;
 
+/// A longer value is not shown again in a rejected form, because escaping can multiply its size by five.
+const REFILLED_BYTES_MAX: usize = 1 << 20;
+
 #[derive(Default)]
 pub(super) struct Field {
     /// An input type, `select` or `textarea`.
@@ -119,7 +122,9 @@ impl<'a> Form<'a> {
     pub(super) fn field(mut self, mut field: Field) -> Form<'a> {
         // A link must not fill in a confirmation, or supply a value for a check box that the user has cleared.
         let is_refilled = field.kind != "password" && field.name != "confirm";
-        if let Some(sent) = self.cx.fields.get(field.name).filter(|_| is_refilled) {
+        if let Some(sent) =
+            self.cx.fields.get(field.name).filter(|it| is_refilled && it.len() <= REFILLED_BYTES_MAX)
+        {
             field.value = sent.to_owned();
         }
         self.action = self.action.without(field.name);

@@ -20,6 +20,17 @@ use crate::types::CollectBTree;
 
 /// The rows of a preview. The rest are counted.
 const PREVIEW_ROWS_MAX: usize = 2000;
+/// Each takes about 500 bytes in the requests of a reset.
+const PARTITIONS_MAX: usize = 50_000;
+
+fn check_partition_count(count: usize) -> Outcome<()> {
+    if count > PARTITIONS_MAX {
+        return Err(invalid(format!(
+            "The console resets at most {PARTITIONS_MAX} partitions at a time. Choose a topic, or use the command line"
+        )));
+    }
+    Ok(())
+}
 
 /// The partitions in which the group has an offset or an assignment.
 async fn partitions_of(cx: &Context, group: &Group) -> Outcome<BTreeSet<Partition>> {
@@ -113,6 +124,7 @@ async fn plan(
     loaded: &LoadedGroup,
     targets: &BTreeMap<Partition, ResetTo>,
 ) -> Outcome<Vec<(Partition, Option<i64>, i64)>> {
+    check_partition_count(targets.len())?;
     let id = &loaded.group.id;
     if is_live(loaded) {
         let partitions = Vec::from_iter(targets.keys().cloned());
@@ -180,6 +192,7 @@ async fn apply(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
         let (topic, index) = partition.rsplit_once(':')?;
         Some(((topic.to_owned(), index.parse().ok()?), offset.parse().ok()?))
     };
+    check_partition_count(cx.text("plan").split(',').count())?;
     let offsets: Option<BTreeMap<Partition, i64>> = cx.text("plan").split(',').map(entry).collect();
     let offsets = offsets.ok_or_else(|| invalid("Invalid plan: preview the reset again"))?;
     let targets = offsets

@@ -9,6 +9,7 @@ use crate::http::console::pages::text::Url;
 use crate::http::console::pages::view::{Card, Notice, Page, Tone};
 use crate::http::console::pages::{Done, Reply};
 use crate::schema_format::SchemaType;
+use crate::schema_format::limits::SCHEMA_BYTES_MAX;
 
 fn page(cx: &Context, template: Option<&SchemaDocument>, verdict: Option<Notice>) -> Reply {
     let formats = [("", "Detect"), ("AVRO", "Avro"), ("PROTOBUF", "Protobuf"), ("JSON", "JSON Schema")];
@@ -46,6 +47,9 @@ pub(super) async fn submit(cx: &Context) -> Outcome<Reply> {
     let (client, subject) = (client(cx), cx.text("subject").trim());
     // Browsers send every line break as CR LF.
     let text = cx.text("schema").trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    if text.len() > SCHEMA_BYTES_MAX {
+        return Err(invalid(format!("The schema has {} bytes; the limit is {SCHEMA_BYTES_MAX}", text.len())));
+    }
     let schema_type = SchemaType::from_name(cx.text("type")).map_or_else(|| detect_type(&text), Ok);
     let schema_type = schema_type.map_err(|why| invalid(format!("Cannot detect the format: {why}")))?;
     let lines = cx.text("references").lines().filter(|line| !line.trim().is_empty());
