@@ -366,7 +366,7 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     found = admin.expect(question, HANGING_TRANSACTION="problem.*Producer id 4242.*No coordinator knows")
     until("the cluster's diagnosis has it", lambda: f"{name}-0 at offset 0" in admin.findings("cluster").get("HANGING_TRANSACTION", ""))
     limited = alice.findings("cluster")
-    assert limited.keys() == {"INCOMPLETE"} and "needs Describe on the cluster" in limited["INCOMPLETE"]
+    assert limited.keys() == {"INCOMPLETE", "TRIAL_SKIPPED"} and "needs Describe on the cluster" in limited["INCOMPLETE"]
     admin.follow(found["HANGING_TRANSACTION"], "--yes")
     admin.expect(question, HEALTHY="")
 
