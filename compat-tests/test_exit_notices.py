@@ -42,12 +42,12 @@ def secured_cluster(ca: CertificateAuthority) -> Cluster:
     })
 
 
-def run_as(user: str, node: Broker, ca: CertificateAuthority, command: str, status: int) -> str:
+def run_as(user: str, node: Broker, ca: CertificateAuthority, command: str, status: int | None) -> str:
     settings = ["security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", f"ssl.ca.location={ca.certificate}",
                 f"sasl.username={user}", f"sasl.password={PASSWORD}"]
     arguments = [*command.split(), "-b", node.bootstrap, *(f"-X{it}" for it in settings)]
     done = subprocess.run([places.OTTLA, *arguments], capture_output=True, text=True, timeout=90)
-    assert done.returncode == status, done
+    assert status is None or done.returncode == status, done
     return done.stdout + done.stderr
 
 

@@ -62,6 +62,15 @@ fn a_report_is_bounded_and_only_problems_make_the_cluster_unhealthy() {
 }
 
 #[test]
+fn one_topic_does_not_hide_the_others_from_a_finding() {
+    let mut offline: Vec<String> = (0..50).map(|index| format!("__consumer_offsets-{index}")).collect();
+    offline.push("orders-3".to_owned());
+    let metadata = MetadataProblems { offline, ..MetadataProblems::default() };
+    let diagnosis = Diagnosis::of(Evidence { metadata, ..evidence(Ok(Conditions::default())) });
+    assert_eq!(diagnosis.findings()[0].evidence[8..], ["__consumer_offsets-8", "orders-3", "41 more"]);
+}
+
+#[test]
 fn messages_keep_the_wording_that_alerts_match() {
     for (code, message) in [
         (Code::LogDirectoryFailed, "Log directory /a:b of node 1 is offline"),

@@ -407,6 +407,27 @@ fn an_expired_certificate_can_be_replaced_between_nodes() {
     assert_eq!(server.reload(&config(&[node("server")])), Ok(true));
 }
 
+#[test]
+fn only_certificates_in_use_are_reported_before_they_expire() {
+    // The start of 2021 and of 2120.
+    const EXPIRED: i64 = 1_609_459_200;
+    const VALID: i64 = 4_733_510_400;
+    const DAY: i64 = 86_400;
+    let expiring = |context: &TlsContext, now| {
+        let found = context.expiring_certificates(now);
+        found.iter().map(|it| (it.subject.contains("Test CA"), it.breaks_handshakes)).collect::<Vec<_>>()
+    };
+    let old = context(&[node("expired")], SERVER);
+    assert_eq!(expiring(&old, EXPIRED - 15 * DAY), []);
+    assert_eq!(expiring(&old, EXPIRED - 13 * DAY), [(false, false)]);
+    assert!(old.reload(&config(&[node("server"), set("ssl.keystore.location", "missing")])).is_err());
+    assert_eq!(expiring(&old, EXPIRED + 1), [(false, true)]);
+
+    let unused = context(&[node("server"), trusting("expired.pem")], SERVER);
+    assert_eq!(expiring(&unused, EXPIRED + 1), []);
+    assert_eq!(expiring(&context(&[node("server")], SERVER), VALID - DAY), [(false, false), (true, false)]);
+}
+
 fn load_truststore(
     env: &Env,
     config: &ListenerConfig,
