@@ -6,15 +6,13 @@ import select
 import subprocess
 
 import pytest
-from rig.prometheus import enable_http
 from rig.wait import until
 from test_cli_apply import login, node  # noqa: F401
 from test_cli_resources import Cli, fields
-from test_console_security import Browser
+from test_console_security import logged_in, secured  # noqa: F401
 
 pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
-AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
 TOPIC = "apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaTopic\nmetadata: {name: shop-orders}\nspec: {partitions: 2, config: {retention.ms: 7200000}}\n"
 USER = """\
 apiVersion: kafka.strimzi.io/v1beta2
@@ -176,12 +174,8 @@ def test_waiting_for_brokers_does_not_hide_a_failed_login(node, admin):  # noqa:
     assert "Authentication with" in rejected and "Waiting" not in rejected
 
 
-def test_the_console_shows_the_same_warnings(new_broker):
-    broker = new_broker("apply-console", AUTHORIZER, start=False)
-    enable_http(broker)
-    broker.start()
-    browser = Browser(broker)
-    browser.get("/console/topics/new")
+def test_the_console_shows_the_same_warnings(secured):  # noqa: F811
+    browser = logged_in(secured.node(2), "admin")
     acl = {"principal": "user:a", "permission": "DENY", "operation": "ALL", "type": "TOPIC", "name": "a", "pattern": "LITERAL", "host": "*"}
     for path, form, warning in [
         ("topics/new", {"name": "a", "settings": "retention.ms=168"}, "only 168 ms"),

@@ -7,12 +7,13 @@ from rig.broker import Broker
 from rig.schema_registry import Registry, enable_registry, schema_request
 from rig.streams import StreamsApp
 from rig.wait import until
-from test_cli_apply_shared import AUTHORIZER, apply, settle, topic_names
+from test_cli_apply_shared import apply, settle, topic_names
 from test_cli_resources import Cli
 from test_connect import Worker
 
 pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
+AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
 NAMES = ("0123", "2024.10", "no")
 CLUSTER = {
     "topics": [{"name": name, "partitions": 2, "config": {"retention.ms": 9223372036854775807, "min.cleanable.dirty.ratio": 1.0}} for name in NAMES],
@@ -21,7 +22,7 @@ CLUSTER = {
         {"principal": "User:CN=a,O=b", "topic": "0123", "operations": ["Read", "Write"]},
         {"principal": "User:no", "topic": {"exact": "a*"}, "host": {"exact": "app.example"}, "operations": "All", "permission": "deny"},
         {"principal": "User:no", "group": "no", "patternType": "prefixed", "operations": {"exact": "Write"}},
-        {"principal": "User:no", "cluster": True, "operations": "Describe"},
+        {"principal": "User:ANONYMOUS", "cluster": True, "operations": "Alter"},
     ],
     "quotas": [
         {"user": "<default>", "config": {"producer_byte_rate": 1 << 20}},

@@ -252,7 +252,7 @@ fn a_scope_limits_what_is_owned() {
 
 const RESOURCES: &str = "
 apiVersion: v1
-kind: List
+kind: list
 items:
 - apiVersion: kafka.strimzi.io/v1beta2
   kind: KafkaTopic

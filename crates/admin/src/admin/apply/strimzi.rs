@@ -55,12 +55,8 @@ fn text_at<'a>(node: &'a Node, path: &[&str]) -> Option<&'a str> {
 pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), ApplyError> {
     let mut resources: Vec<&Node> = Vec::new();
     for document in documents {
-        match document.get("items") {
-            Some(items) if required(document, "kind")?.text()?.ends_with("List") => {
-                resources.extend(items.items())
-            }
-            _ => resources.push(document),
-        }
+        // The kind is not checked: skipping a list with a mistyped kind would let --prune delete what it holds.
+        resources.extend(document.get("items").map_or(std::slice::from_ref(document), Node::items));
     }
     let secrets: Vec<&Node> =
         resources.iter().copied().filter(|it| text_at(it, &["kind"]) == Some("Secret")).collect();
