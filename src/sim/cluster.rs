@@ -11,6 +11,7 @@ mod descriptor_shortage;
 mod episodes;
 mod failed_sync;
 mod files;
+mod health;
 mod internal_corruption;
 mod latency;
 mod member;
@@ -199,7 +200,12 @@ impl Cluster {
         let brokers = self.members.iter().filter(|member| self.options.is_broker(member.id));
         let places: Vec<Place> = brokers.map(|member| (host_name(member.id), PORT)).collect();
         let mut clients = Clients::start(&self.clients, places, &self.model, &self.options.base);
-        let outcome = self.with_clients(&mut clients).await;
+        let (health, cx) = (self.health_check(), clients.cx.clone());
+        let outcome = tokio::select! {
+            biased;
+            outcome = Box::pin(self.with_clients(&mut clients)) => outcome,
+            never = Box::pin(health.watch(&cx)) => never,
+        };
         clients.kill().await;
         outcome
     }
@@ -245,12 +251,15 @@ impl Cluster {
         // that was looked at. Nobody writes any more, and all is read: who is in sync now has everything.
         self.while_all_are_well(|_, _| all_in_sync(&cx)).await?;
         self.converge().await?;
+        let health = self.health_check();
+        self.while_all_are_well(|_, _| health.until_healthy()).await?;
         for member in &mut self.members {
             member.stop().await?;
         }
         self.logs_are_the_same()?;
         self.start_all().await?;
-        self.while_all_are_well(|model, _| check_all(model, &cx)).await
+        self.while_all_are_well(|model, _| check_all(model, &cx)).await?;
+        self.while_all_are_well(|_, _| health.until_healthy()).await
     }
 
     fn violation(&self) -> Result<(), String> {

@@ -78,6 +78,17 @@ impl Step {
     pub const ALL: [Step; 5] = [Step::Begin, Step::Add, Step::Write, Step::CommitOffsets, Step::End];
 }
 
+/// A client whose successes the health check is compared with.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Worker {
+    /// It succeeds when its oldest batch is acknowledged, so one partition that takes no acks=all writes stops it.
+    Producer(Producer),
+    /// It succeeds when it has fetched every partition without an error.
+    Consumer(u32),
+    /// It succeeds when it has fetched and committed an offset of this group.
+    Committer(u32),
+}
+
 /// A commit of a group's offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Commit {
@@ -527,6 +538,7 @@ struct State {
     violation: Option<String>,
     counts: Counts,
     ends: BTreeMap<Slot, Offset>,
+    last_successes: BTreeMap<Worker, Ms>,
 }
 
 /// How much happened.
@@ -579,6 +591,7 @@ impl Model {
             violation: None,
             counts: Counts::default(),
             ends: BTreeMap::new(),
+            last_successes: BTreeMap::new(),
         };
         Model { state: Arc::new(Mutex::new(state)), clock, steps: Arc::default() }
     }
@@ -623,6 +636,15 @@ impl Model {
                 *violation = Some(format!("{}: {why}", checker.name()));
             }
         }
+    }
+
+    pub(super) fn succeeded(&self, worker: Worker) {
+        self.state.lock().last_successes.insert(worker, self.clock.elapsed());
+    }
+
+    /// Returns when a worker last succeeded, in milliseconds of the run.
+    pub(super) fn last_success(&self, worker: Worker) -> Option<Ms> {
+        self.state.lock().last_successes.get(&worker).copied()
     }
 
     /// A step of a transaction is about to be asked for.

@@ -6,6 +6,7 @@ mod acked_not_lost;
 mod committed_not_behind;
 mod ends_not_old;
 mod group_single_owner;
+pub(super) mod health_agrees;
 mod high_watermark_monotonic;
 mod latest_kept;
 pub(super) mod leaders_stable;

@@ -115,6 +115,17 @@ impl SecurityPlan {
         machine.net = self.logged_in(&machine.net, OPERATOR);
     }
 
+    /// The settings with which the product's own client logs in as the operator.
+    pub(super) fn operator_login(self) -> [(String, String); 4] {
+        [
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", self.mechanism(OPERATOR)),
+            ("sasl.username", OPERATOR),
+            ("sasl.password", PASSWORD),
+        ]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    }
+
     /// The same host, whose simulated clients log in as `user`.
     pub(super) fn logged_in(self, net: &SimNet, user: &str) -> SimNet {
         with_login(net, self.mechanism(user), user, PASSWORD)

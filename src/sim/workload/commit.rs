@@ -12,7 +12,7 @@ use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, Of
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestTopic;
 use crate::schema::api::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 use crate::sim::client::Client;
-use crate::sim::model::{Commit, Event, Slot};
+use crate::sim::model::{Commit, Event, Slot, Worker};
 use crate::sim::route::Routed;
 use crate::types::{ErrorCode, Offset, Rng};
 
@@ -64,7 +64,7 @@ async fn use_connection(
         *last += 1;
         let commit = Commit { client: group, group, generation: NO_GENERATION, slot, offset: *last };
         match send_commit(cx, client, &Identity::default(), commit).await? {
-            ErrorCode::None => {}
+            ErrorCode::None => cx.model.succeeded(Worker::Committer(group)),
             error => return Err(io::Error::other(format!("the commit failed: {}", error.name()))),
         }
         fetch(cx, group, group, client, slot).await?;

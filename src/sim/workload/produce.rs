@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::{BACKOFF, Context, encode_value};
 use crate::env::Clock as _;
 use crate::schema::api::{InitProducerIdRequest, ProduceRequest};
-use crate::sim::model::{Event, KEEPER, KEPT, Producer, Slot, key_of};
+use crate::sim::model::{Event, KEEPER, KEPT, Producer, Slot, Worker, key_of};
 use crate::sim::route::Routed;
 use crate::types::{ErrorCode, Rng};
 use crate::wire::records::BatchBuilder;
@@ -215,6 +215,7 @@ impl Producing {
             }
         };
         self.cx.model.see(Event::Acked { slot, first, count, base, acks: self.acks });
+        self.cx.model.succeeded(Worker::Producer(self.id));
         self.pending.pop_front();
         true
     }
