@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::error::quoted;
-use super::java_json::is_non_finite_name;
+use super::java_json::{double, is_non_finite_name};
 use super::model::{AvroSchema, Kind, Node, NodeId};
 use crate::schema_format::json_text::Json;
 use crate::schema_format::limits::{Budget, BudgetExhausted};
@@ -11,6 +11,8 @@ use crate::schema_format::schema::SchemaError;
 
 /// Trying each branch of nested unions takes exponential time.
 const STEPS_MAX: u64 = 10_000_000;
+/// Each member of a record's default is searched among its fields, so the default of a wider record stays as it is.
+const CONVERTED_FIELDS_MAX: usize = 100;
 
 pub(super) fn check(schema: &AvroSchema) -> Result<(), SchemaError> {
     let mut budget = Budget::new(STEPS_MAX);
@@ -70,6 +72,45 @@ fn fits(nodes: &[Node], id: NodeId, json: &Json, budget: &mut Budget) -> Result<
         }
         _ => Ok(false),
     }
+}
+
+/// The default that Confluent's normalization stores. It converts the value to a Java object of the field's type, which for a union is the
+/// first branch, and drops a number or string that does not convert. The depth of `json` bounds the recursion.
+pub(super) fn after_confluent(nodes: &[Node], id: NodeId, json: &Json) -> Option<Json> {
+    match (&nodes[id].kind, json) {
+        (Kind::Union(branches), _) => after_confluent(nodes, *branches.first()?, json),
+        (Kind::Double, Json::Number(text)) => Some(double(text.parse().ok()?)),
+        (Kind::Float, Json::Number(text)) => {
+            Some(double(text.parse::<f32>().ok()?.to_string().parse().ok()?))
+        }
+        (Kind::Int | Kind::Long, Json::Number(text)) => text.parse::<i64>().is_ok().then(|| json.clone()),
+        (Kind::Float | Kind::Double, Json::String(text)) => is_non_finite_name(text).then(|| json.clone()),
+        (Kind::String | Kind::Bytes | Kind::Fixed(_) | Kind::Enum { .. }, Json::String(_)) => {
+            Some(json.clone())
+        }
+        (_, Json::Number(_) | Json::String(_)) => None,
+        (Kind::Array(item), Json::Array(values)) => {
+            values.iter().map(|it| after_confluent(nodes, *item, it)).collect::<Option<_>>().map(Json::Array)
+        }
+        (Kind::Map(item), Json::Object(members)) => members_after_confluent(nodes, members, &|_| Some(*item)),
+        (Kind::Record { fields, .. }, Json::Object(members)) if fields.len() <= CONVERTED_FIELDS_MAX => {
+            members_after_confluent(nodes, members, &|name| {
+                Some(fields.iter().find(|it| it.name == name)?.node)
+            })
+        }
+        _ => Some(json.clone()),
+    }
+}
+
+fn members_after_confluent(
+    nodes: &[Node],
+    members: &[(String, Json)],
+    type_of: &dyn Fn(&str) -> Option<NodeId>,
+) -> Option<Json> {
+    let converted = members
+        .iter()
+        .map(|(name, value)| Some((name.clone(), after_confluent(nodes, type_of(name)?, value)?)));
+    converted.collect::<Option<_>>().map(Json::Object)
 }
 
 pub(super) fn index_members<'a>(

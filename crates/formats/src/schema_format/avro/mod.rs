@@ -36,7 +36,7 @@ use super::schema::{
     CompatibilityPolicy, Incompatibility, PayloadError, PrintStyle, Schema, SchemaError, SchemaSource,
     SchemaType,
 };
-use super::search::KeyLevel;
+use super::search::{KeyLevel, Normalization, Origin, Search, SearchKey, symmetric_keys};
 use model::{AvroSchema, Kind, Node};
 
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
@@ -54,6 +54,16 @@ impl Schema for AvroSchema {
 
     fn print(&self, style: PrintStyle) -> String {
         print::schema(self, style)
+    }
+
+    fn search_keys(&self, search: Search) -> Box<dyn Iterator<Item = SearchKey> + '_> {
+        // In one of our versions, the loss would hide a change of a default.
+        let after_confluent = std::iter::once_with(move || {
+            let key =
+                (search.normalization != Normalization::Off).then(|| print::meaning_after_confluent(self))?;
+            Some(SearchKey { level: KeyLevel::Meaning, key, origin: Some(Origin::Foreign) })
+        });
+        Box::new(symmetric_keys(self, search).chain(after_confluent.flatten()))
     }
 
     fn key(&self, level: KeyLevel) -> Option<String> {

@@ -5,30 +5,35 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use super::defaults;
 use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId};
 use crate::schema_format::json_text::{Json, write_string};
 use crate::schema_format::schema::PrintStyle;
 
 pub(super) fn schema(schema: &AvroSchema, style: PrintStyle) -> String {
     let first = if style == PrintStyle::Resolved { 0 } else { schema.first_own };
-    print_from(schema, first, style == PrintStyle::Normalized)
+    printer(schema, first, style == PrintStyle::Normalized).print(schema.root)
 }
 
 /// The normal form with all references inlined, as a serializer sends the schema of a generated class.
 pub(super) fn meaning(schema: &AvroSchema) -> String {
-    print_from(schema, 0, true)
+    printer(schema, 0, true).print(schema.root)
+}
+
+/// The [`meaning`] of the text that Confluent's registry stores when it normalizes this schema. Its references stay as they are.
+pub(super) fn meaning_after_confluent(schema: &AvroSchema) -> String {
+    Printer { first_lossy: Some(schema.first_own), ..printer(schema, 0, true) }.print(schema.root)
 }
 
 /// The named types before `first` stay names.
-fn print_from(schema: &AvroSchema, first: NodeId, is_normalized: bool) -> String {
-    let printer = Printer {
+fn printer(schema: &AvroSchema, first: NodeId, is_normalized: bool) -> Printer<'_> {
+    Printer {
         nodes: &schema.nodes,
         to_define: (first..schema.nodes.len()).collect(),
         full_names: schema.nodes.iter().map(Node::tag).collect(),
         is_normalized,
         ..Printer::default()
-    };
-    printer.print(schema.root)
+    }
 }
 
 /// Prints one named type for comparison, with the types inside it as names.
@@ -36,12 +41,12 @@ pub(super) fn definition(nodes: &[Node], id: NodeId) -> String {
     Printer { nodes, to_define: BTreeSet::from([id]), is_normalized: true, ..Printer::default() }.print(id)
 }
 
-/// The strings of `Type` and `Field` are the enclosing namespace.
+/// The strings of `Type` and `Field` are the enclosing namespace. The flag of a field is whether its record is printed with losses.
 enum Step<'a> {
     Type(NodeId, &'a str),
     TypeEnd(&'a Node),
-    Field(&'a Field, &'a str),
-    FieldEnd(&'a Field),
+    Field(&'a Field, &'a str, bool),
+    FieldEnd(&'a Field, bool),
     ListEnd,
 }
 
@@ -51,6 +56,8 @@ struct Printer<'a> {
     to_define: BTreeSet<NodeId>,
     full_names: BTreeSet<&'a str>,
     is_normalized: bool,
+    /// The types from this one on lose what Confluent's normalization drops.
+    first_lossy: Option<NodeId>,
     steps: Vec<Step<'a>>,
     out: String,
 }
@@ -66,13 +73,13 @@ impl<'a> Printer<'a> {
                     self.aliases(&node.attributes, node.name.as_ref().map_or("", Name::namespace));
                     self.out.push('}');
                 }
-                Step::Field(field, namespace) => {
+                Step::Field(field, namespace, is_lossy) => {
                     self.open('{');
                     self.member("name", Some(&field.name));
                     self.key("type");
-                    self.steps.extend([Step::FieldEnd(field), Step::Type(field.node, namespace)]);
+                    self.steps.extend([Step::FieldEnd(field, is_lossy), Step::Type(field.node, namespace)]);
                 }
-                Step::FieldEnd(field) => self.end_field(field),
+                Step::FieldEnd(field, is_lossy) => self.end_field(field, is_lossy),
                 Step::ListEnd => self.out.push(']'),
             }
         }
@@ -93,12 +100,13 @@ impl<'a> Printer<'a> {
         }
         self.open('{');
         self.steps.push(Step::TypeEnd(node));
-        let is_error = matches!(node.kind, Kind::Record { is_error: true, .. });
+        let is_lossy = self.first_lossy.is_some_and(|first| id >= first);
+        let is_error = !is_lossy && matches!(node.kind, Kind::Record { is_error: true, .. });
         self.member("type", Some(if is_error { "error" } else { node.kind.keyword() }));
         if let Some(name) = &node.name {
             self.member("name", Some(name.simple()));
             self.member("namespace", Some(name.namespace()).filter(|own| *own != namespace));
-            self.member("doc", node.attributes.doc.as_deref());
+            self.member("doc", node.attributes.doc.as_deref().filter(|it| !is_lossy || !it.is_empty()));
             namespace = name.namespace();
         }
         match &node.kind {
@@ -117,17 +125,21 @@ impl<'a> Printer<'a> {
             Kind::Record { fields, .. } => {
                 self.key("fields");
                 self.open_list();
-                self.steps.extend(fields.iter().rev().map(|field| Step::Field(field, namespace)));
+                self.steps.extend(fields.iter().rev().map(|field| Step::Field(field, namespace, is_lossy)));
             }
             _ => {}
         }
     }
 
-    fn end_field(&mut self, field: &Field) {
+    fn end_field(&mut self, field: &Field, is_lossy: bool) {
         self.member("doc", field.attributes.doc.as_deref());
-        if let Some(default) = &field.default {
+        let default = match &field.default {
+            Some(default) if is_lossy => defaults::after_confluent(self.nodes, field.node, default),
+            default => default.clone(),
+        };
+        if let Some(default) = default {
             self.key("default");
-            self.normalized(default.clone()).write(&mut self.out);
+            self.normalized(default).write(&mut self.out);
         }
         self.member("order", field.order);
         self.aliases(&field.attributes, "");
