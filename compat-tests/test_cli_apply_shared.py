@@ -146,7 +146,8 @@ def test_doubtful_values_get_a_warning_with_their_line(admin):
 
 
 def test_a_folder_with_strimzi_resources(node, admin, tmp_path):  # noqa: F811
-    settle(admin, {"topics": [{"name": "other"}], "acls": [{"principal": f"User:{user}", "topic": "other", "operations": "Read"} for user in ("shop", "other")]})
+    acls = [{"principal": f"User:{user}", "topic": "other", "operations": "Read"} for user in ("shop", "other")]
+    settle(admin, {"topics": [{"name": "other"}], "acls": acls})
     for name, text in {
         "topics/orders.YML": TOPIC, "user.yaml": USER, "native.json": '{"users": [{"name": "CN=till", "authentication": "tls", "description": "A till"}]}',
         "retired.yaml": "# topics: []\n", "README.md": ":", "kustomization.yaml": "resources: []", "..data/user.yaml": USER, "._user.yaml": "\0\5",
