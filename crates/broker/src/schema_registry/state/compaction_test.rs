@@ -50,6 +50,7 @@ fn append_foreign(registry: &mut TestRegistry, (kind, [name, number, schema, enc
         0..=6 => {
             (version_key, with(with_id(FIELDS[schema], schema as i32 + 1), json!({"deleted": kind > 4})))
         }
+        7 if encoding == 0 => (subject_key("DELETE_SUBJECT", SUBJECTS[name]), json!({})),
         7 | 8 => (subject_key("DELETE_SUBJECT", SUBJECTS[name]), json!({"version": number + 1})),
         9 => (subject_key("CLEAR_SUBJECT", SCOPES[name]), json!({})),
         10 => (subject_key("CONFIG", SCOPES[name]), json!({"future": number})),
@@ -64,6 +65,10 @@ fn append_foreign(registry: &mut TestRegistry, (kind, [name, number, schema, enc
     let key = match encoding {
         0 => redpanda_key(&key, registry.log.len()),
         1 => key.replace(r#""magic":1"#, r#""magic":0"#),
+        2 => {
+            let (key_type, rest) = key[1..key.len() - 1].split_once(',').unwrap();
+            format!("{{{rest},{key_type}}}")
+        }
         _ => key,
     };
     registry.foreign(&key, value).unwrap();

@@ -87,6 +87,13 @@ pub(super) enum KeyEncoding {
     Current,
 }
 
+impl KeyEncoding {
+    /// Karapace's deprecated field order. Once a topic has one such key, Karapace uses that order for all, also to delete newer encodings.
+    pub(super) fn is_karapaces(&self) -> bool {
+        matches!(self, KeyEncoding::Other { bytes, .. } if bytes.starts_with(br#"{"subject""#))
+    }
+}
+
 impl Key {
     pub(super) fn of(version: &SchemaVersion) -> Key {
         Key { key_type: KeyType::Schema, name: version.subject.clone(), number: version.version }
@@ -197,7 +204,9 @@ impl RecordValue {
             }
             KeyType::Mode => json["mode"].as_str().and_then(|it| Mode::parse(it).ok()).map(Self::Mode),
             KeyType::DeleteSubject => {
-                number(&json["version"]).map(|up_to_version| Self::DeleteSubject { up_to_version })
+                // Redpanda writes no version, and deletes them all.
+                let up_to_version = json.get("version").map_or(Some(i32::MAX), number);
+                up_to_version.map(|up_to_version| Self::DeleteSubject { up_to_version })
             }
             KeyType::DeletedId => {
                 Some(Self::DeletedId(DeletedId(schema_type(&json).zip(guid(&json["guid"])))))

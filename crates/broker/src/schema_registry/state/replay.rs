@@ -184,7 +184,7 @@ impl RegistryState {
         if record.value.is_some() {
             self.stored_bytes += record.bytes;
             records.push(record);
-        } else if records.iter().all(|it| it.encoding < record.encoding) {
+        } else if record.encoding.is_karapaces() || records.iter().all(|it| it.encoding < record.encoding) {
             // Hiding only some records could not be made permanent: other registries take any tombstone for the key's deletion.
             records.iter_mut().for_each(|it| it.value = None);
         }
@@ -206,7 +206,7 @@ impl RegistryState {
             }
             // Skipping the deleted versions keeps replay linear for a subject that is deleted and registered many times.
             KeyType::DeleteSubject
-                if deleted_up_to(value) > deleted_up_to(replaced) && self.conflicts.is_empty() =>
+                if deleted_up_to(value) >= deleted_up_to(replaced) && self.conflicts.is_empty() =>
             {
                 self.versions(&key.name, Deleted::Exclude).map(|it| Key::of(it)).collect()
             }
@@ -252,7 +252,7 @@ impl RegistryState {
         let is_conflict = self
             .versions_with_id(version.context(), version.id)
             .next()
-            .is_some_and(|it| it.schema != version.schema);
+            .is_some_and(|it| !it.schema.is_same_but_for_layout(&version.schema));
         update_index(
             &mut self.conflicts,
             id_key(&key.name, version.id),

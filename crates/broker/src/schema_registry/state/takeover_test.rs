@@ -78,6 +78,57 @@ fn an_empty_value_is_a_deletion() {
 }
 
 #[test]
+fn redpanda_deletes_a_subject_without_naming_a_version() {
+    let mut registry = TestRegistry::default();
+    for (number, fields) in [(1, "a"), (2, "b")] {
+        let key = redpanda_key(&schema_key("s", number, 1), registry.log.len());
+        registry.foreign(&key, with_id(fields, number)).unwrap();
+        assert_eq!(registry.numbers("s", Deleted::Exclude), [number]);
+        let key = redpanda_key(&subject_key("DELETE_SUBJECT", "s"), registry.log.len());
+        registry.foreign(&key, json!({"subject": "s"})).unwrap();
+    }
+    assert_eq!(registry.numbers("s", Deleted::Only), [1, 2]);
+    assert_eq!(registry.register("s", avro("C")), Ok((3, 3)));
+    registry.compact_and_reload();
+    assert_eq!(registry.numbers("s", Deleted::Exclude), [3]);
+}
+
+#[test]
+fn karapace_deletes_confluents_records_under_its_own_keys() {
+    let mut registry = TestRegistry::default();
+    registry.foreign(&schema_key("s", 1, 1), with_id("a", 1)).unwrap();
+    registry.foreign(&subject_key("CONFIG", "s"), json!({"compatibilityLevel": "NONE"})).unwrap();
+    let key = r#"{"subject":"s","version":1,"magic":1,"keytype":"SCHEMA"}"#;
+    registry.foreign(key, with(with_id("a", 1), json!({"deleted": true}))).unwrap();
+    registry.foreign(key, Value::Null).unwrap();
+    registry.foreign(r#"{"subject":"s","magic":0,"keytype":"CONFIG"}"#, Value::Null).unwrap();
+    assert_eq!((registry.state.version_count(), registry.state.own_config("s")), (0, None));
+    assert_eq!(registry.register("t", avro("b")), Ok((2, 1)));
+    registry.compact_and_reload();
+    assert_eq!((registry.state.version_count(), registry.state.own_config("s")), (1, None));
+}
+
+#[test]
+fn an_id_may_have_texts_that_differ_only_in_layout() {
+    let sorted =
+        r#"{"fields":[{"name":"city","type":"string"}],"name":"Address","namespace":"shop","type":"record"}"#;
+    let proto = "message M {\n  optional string city = 1;\n}\n";
+    for (schema_type, first, second) in
+        [("AVRO", ADDRESS, sorted), ("PROTOBUF", proto, &*proto.replace('\n', "\n\n"))]
+    {
+        let mut registry = TestRegistry::default();
+        let body = |text: &str| json!({"id": 5, "schemaType": schema_type, "schema": text});
+        registry.foreign(&schema_key("s", 1, 1), body(first)).unwrap();
+        registry.foreign(&schema_key("t", 1, 1), body(second)).unwrap();
+        registry.foreign(&schema_key("u", 1, 1), body(&second.replace("string", "bytes"))).unwrap_err();
+        assert_eq!(registry.lookup("t", body(first)), Ok(5));
+        registry.delete("s", Some(1), false).unwrap();
+        registry.compact_and_reload();
+        assert_eq!(registry.lookup("t", body(first)), Ok(5));
+    }
+}
+
+#[test]
 fn other_contexts_are_searched_unless_the_id_would_name_another_schema() {
     let mut registry = TestRegistry::default();
     registry.register(":.c:s", avro("a")).unwrap();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use twox_hash::XxHash3_64;
 
 use super::command::JsonObject;
@@ -49,6 +49,11 @@ pub(super) fn word_signature(context: &str, text: &str) -> u64 {
     words.chain([context.as_bytes()]).map(XxHash3_64::oneshot).fold(0, u64::wrapping_add)
 }
 
+/// Line breaks count, because they end comments.
+fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().map(str::trim).filter(|it| !it.is_empty())
+}
+
 impl StoredSchema {
     pub(super) fn new(
         schema_type: SchemaType,
@@ -66,6 +71,19 @@ impl StoredSchema {
             earlier_guid,
             key_hashes: Default::default(),
         })
+    }
+
+    /// Karapace prints a schema again, with sorted keys, whenever it writes a record. One id can therefore have several texts.
+    pub(super) fn is_same_but_for_layout(&self, other: &StoredSchema) -> bool {
+        let tree = |it: &StoredSchema| serde_json::from_str::<Value>(&it.text).ok();
+        let has_same_text = || match self.schema_type {
+            SchemaType::Protobuf => significant_lines(&self.text).eq(significant_lines(&other.text)),
+            SchemaType::Avro | SchemaType::Json => tree(self).is_some_and(|it| Some(it) == tree(other)),
+        };
+        self.schema_type == other.schema_type
+            && self.references == other.references
+            && self.contract == other.contract
+            && (self.text == other.text || has_same_text())
     }
 
     /// Compares the parts that the GUID covers.
