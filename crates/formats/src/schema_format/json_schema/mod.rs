@@ -127,12 +127,13 @@ impl Schema for JsonSchema {
     }
 }
 
-/// Karapace stores `1e3` as `1000.0`.
+/// Karapace stores `1e3` as `1000.0`, and finds it by `1000` too.
 fn respell_fractions(json: &mut Json) {
     match json {
         Json::Number(text) if text.contains(['.', 'e', 'E']) => {
             if let Some(value) = text.parse::<f64>().ok().filter(|it| it.is_finite()) {
-                *text = format!("{value:?}").into();
+                let is_exact_integer = value.fract() == 0.0 && value.abs() < 1e15;
+                *text = if is_exact_integer { format!("{value:.0}") } else { format!("{value:?}") }.into();
             }
         }
         Json::Array(items) => items.iter_mut().for_each(respell_fractions),
