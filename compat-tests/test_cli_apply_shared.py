@@ -196,3 +196,14 @@ def test_pruning_keeps_the_topics_of_a_mirror(node, admin, new_broker):  # noqa:
     until("the copy exists", lambda: "m-copied" in topic_names(cli))
     done = apply(cli, {"topics": []}, "--prune", "--yes")
     assert done.stdout == "Nothing to change\n" and "it belongs to mirror m" in done.stderr
+
+
+def test_pruning_keeps_the_topics_of_a_mirror_that_the_caller_may_not_describe(node, admin, new_broker):  # noqa: F811
+    source = new_broker("apply-source")
+    settle(Cli("-b", source.bootstrap), {"topics": [{"name": "t-copied"}]})
+    admin.run("mirror", "create", "t", "--source", source.bootstrap, "--topics", "t-copied")
+    apply(admin, {"users": [{"name": "t", "password": "x"}]})
+    settle(admin, {"topics": [{"name": "t-old"}], "acls": [{"principal": "User:t", "topic": "t-", "patternType": "prefixed", "operations": "All"}]})
+    until("the copy exists", lambda: "t-copied" in topic_names(admin))
+    done = apply(login(node, "t", "x"), {"scope": {"topics": "t-*"}, "topics": []}, "--prune", "--yes")
+    assert done.stdout == "Deleted topic t-old\n" and "Keeping topic t-copied: it belongs to mirror t\n" in done.stderr

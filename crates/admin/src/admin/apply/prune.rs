@@ -6,7 +6,7 @@ use super::Plan;
 use super::change::Request;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::data_loss::check_protection;
-use crate::admin::topics::Topic;
+use crate::admin::topics::{self, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target, mirrors};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{DescribeClusterRequest, MetadataRequest};
@@ -82,10 +82,14 @@ pub(super) async fn plan_deletions(
     }
     let names: Vec<String> = omitted.iter().map(|it| it.name.clone()).collect();
     let described = configs::describe(client, ConfigKind::Topic, &names).await?;
-    let mirrored = mirrored_topics(client, plan).await;
+    let mirrored = mirrored_topics(client).await;
     let mut deleted = Vec::new();
     for (Topic { name, id, .. }, entries) in omitted.into_iter().zip(described) {
-        if let Some(mirror) = mirrored.get(&name) {
+        let mirror = match &mirrored {
+            Ok(mirrored) => mirrored.get(&name).cloned(),
+            Err(error) => probe_mirror(client, plan, &name, entries.as_deref().ok(), error).await?,
+        };
+        if let Some(mirror) = mirror {
             plan.notes.push(format!("Keeping topic {name}: it belongs to mirror {mirror}"));
             continue;
         }
@@ -117,22 +121,45 @@ fn not_deletable(name: &str, error: KafkaError) -> KafkaError {
 }
 
 /// The mirror of each topic that is still being copied.
-async fn mirrored_topics(client: &AdminClient, plan: &mut Plan) -> BTreeMap<String, String> {
-    let overview = match Box::pin(mirrors::describe(client, &MirrorQuery::default())).await {
-        Ok(overview) => overview,
-        // A cluster without mirrors, such as Apache Kafka, closes the connection.
-        Err(AdminError::Disconnected(_)) => return BTreeMap::new(),
-        Err(error) => {
-            plan.warnings
-                .push(format!("Cannot check whether the omitted topics belong to a mirror: {error}"));
-            return BTreeMap::new();
-        }
-    };
+async fn mirrored_topics(client: &AdminClient) -> Result<BTreeMap<String, String>, AdminError> {
+    let overview = Box::pin(mirrors::describe(client, &MirrorQuery::default())).await?;
     let topics = overview.mirrors.into_iter().flat_map(|it| it.topics);
-    topics
-        .filter(|it| it.topic.state != TopicState::Stopped)
-        .map(|it| (it.name, it.topic.mirror))
-        .collect_btree()
+    let copies = topics.filter(|it| it.topic.state != TopicState::Stopped);
+    Ok(copies.map(|it| (it.name, it.topic.mirror)).collect_btree())
+}
+
+/// Finds the mirror of a topic after DescribeMirrors failed with `failure`, which does not prove that there is none.
+async fn probe_mirror(
+    client: &AdminClient,
+    plan: &mut Plan,
+    topic: &str,
+    entries: Option<&[ConfigEntry]>,
+    failure: &AdminError,
+) -> Result<Option<String>, AdminError> {
+    // Apache Kafka has neither this setting nor mirrors.
+    if entries.is_some_and(|it| configs::value(it, "deletion.protection.enable").is_none()) {
+        return Ok(None);
+    }
+    // No topic can grow to one partition, but the controller rejects a copy before it checks the count.
+    let rejection = match topics::add_partitions(client, topic, 1, &[], true).await {
+        Ok(()) => return Ok(None),
+        Err(AdminError::Kafka(rejection)) => rejection,
+        Err(error) => return Err(error),
+    };
+    let message = rejection.message.as_deref().unwrap_or_default();
+    if let Some((_, rest)) = message.split_once("belongs to mirror '") {
+        return Ok(rest.split('\'').next().map(str::to_owned));
+    }
+    if rejection.code == ErrorCode::InvalidPartitions {
+        return Ok(None);
+    }
+    let why = format!("Cannot check whether topic {topic} belongs to a mirror: {failure}");
+    let is_denied = rejection.code == ErrorCode::TopicAuthorizationFailed;
+    if !is_denied || (failure.is_retriable() && entries.is_some()) {
+        return Err(AdminError::Unreachable(why));
+    }
+    plan.warnings.push(why);
+    Ok(None)
 }
 
 async fn check_enabled(client: &AdminClient, plan: &mut Plan, topic: &str) -> Result<(), AdminError> {
