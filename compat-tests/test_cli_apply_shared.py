@@ -68,6 +68,13 @@ def test_pruning_stays_inside_the_scope(admin):
     assert "outside the scope" in apply(admin, {"scope": scope, "topics": [{"name": "b-orders", "partitions": 9}]}, status=2).stderr
 
 
+def test_pruning_keeps_the_records_that_a_failback_saved(admin):
+    saved = ("f-a.diverged-3", "f-a.uncommitted-3", "f-a.unmatched-12")
+    settle(admin, {"topics": [{"name": name} for name in (*saved, "f-a.diverged-x")]})
+    done = apply(admin, {"scope": {"topics": "f-*"}, "topics": []}, "--prune", "--yes")
+    assert done.stdout == "Deleted topic f-a.diverged-x\n" and all(f"Keeping topic {name}: a failback" in done.stderr for name in saved)
+
+
 def test_guards_stay_and_a_protected_topic_fails_the_whole_run(admin):
     guards = {"deletion.protection.enable": "true", "deletion.grace.ms": "1d"}
     settle(admin, {"topics": [{"name": "g-ledger", "config": guards}]})

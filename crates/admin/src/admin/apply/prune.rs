@@ -31,6 +31,12 @@ pub(super) fn is_streams_topic(name: &str) -> bool {
         || stem.is_some_and(|it| NUMBERED.iter().any(|end| it.ends_with(end)))
 }
 
+/// A failback saves records in such a topic before it truncates them, so no other copy exists.
+fn holds_saved_records(name: &str) -> bool {
+    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    stem != name && [".diverged-", ".uncommitted-", ".unmatched-"].iter().any(|end| stem.ends_with(end))
+}
+
 /// A reassignment sets and removes its own throttles.
 pub(super) fn is_throttle(key: &str) -> bool {
     key.ends_with(".replication.throttled.replicas")
@@ -91,6 +97,11 @@ pub(super) async fn plan_deletions(
         };
         if let Some(mirror) = mirror {
             plan.notes.push(format!("Keeping topic {name}: it belongs to mirror {mirror}"));
+            continue;
+        }
+        if holds_saved_records(&name) {
+            let why = "a failback saved records in it. To discard them, use `ottla topics delete`";
+            plan.notes.push(format!("Keeping topic {name}: {why}"));
             continue;
         }
         if let Some(owner) = possible_owner(&name, entries.as_deref().ok()) {
