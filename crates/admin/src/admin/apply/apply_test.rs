@@ -246,6 +246,9 @@ fn a_scope_limits_what_is_owned() {
     let quotas = [entity("user", Some("a-1")), entity("user", None), entity("client-id", Some("a-1"))];
     assert_eq!(quotas.map(|it| scope.owns_quota(&it)), [true, false, false]);
 
+    let scope = parse(format!("{sections}scope: {{users: '*'}}").as_bytes()).unwrap().scope;
+    assert!(scope.owns_acl(&acl("User:a", "b")) && !scope.owns_acl(&acl("User:*", "b")));
+
     let scope = parse(format!("{sections}scope: {{exclude: {{topics: b}}}}").as_bytes()).unwrap().scope;
     assert!(scope.owns_topic("a") && !scope.owns_topic("b") && scope.owns_quota(&entity("ip", None)));
 }

@@ -122,7 +122,7 @@ impl Scope {
             && (self.is_whole("users") || self.includes(NameKind::User, name))
     }
 
-    /// An ACL belongs to its principal.
+    /// An ACL belongs to its principal. One for `User:*` belongs to the whole cluster.
     pub(super) fn owns_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:");
         if user.is_some_and(|it| self.is_excluded(NameKind::User, it))
@@ -130,6 +130,7 @@ impl Scope {
         {
             return false;
         }
+        let user = user.filter(|it| *it != "*");
         self.is_whole("acls")
             || user.is_some_and(|it| self.includes(NameKind::User, it) || self.resource_users.contains(it))
     }
