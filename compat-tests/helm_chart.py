@@ -172,6 +172,13 @@ def test_secret_settings_are_only_in_a_secret_and_a_change_restarts_the_pods(off
     assert len(checksums) == 2 and "kind: Secret" not in render(offline, {"config": public})
 
 
+@pytest.mark.parametrize("url", ["az://container/a?sv=1&sig=marked", "s3://id:a/marked@bucket"])
+def test_a_url_with_credentials_is_only_in_a_secret(offline: ControlPlane, url: str) -> None:
+    text = render(offline, {"config": {"remote.storage.url": url}})
+    assert "marked" not in text
+    assert base64.b64decode(objects_of(text)["Secret", "kafka-secret-config"]["data"]["server.properties"]).decode() == f"remote.storage.url={url}"
+
+
 def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
     # An upgrade with --reuse-values has no such section.
     sections: list[dict[str, bool] | None] = [{}, None]
@@ -200,6 +207,8 @@ def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -
     ({"config": {"advertised.listeners": "CLIENT://kafka:9092"}}, "Remove advertised.listeners"),
     ({"tieredStorage": {"region": "north"}}, "Set tieredStorage.url"),
     ({"tieredStorage": {"url": "s3://id:key@bucket"}}, "Use tieredStorage.secretName"),
+    ({"tieredStorage": {"url": "s3://id:k/ey@bucket"}}, "Use tieredStorage.secretName"),
+    ({"tieredStorage": {"url": "az://container", "endpoint": "https://store.test/?sv=1&sig=a"}}, "Use tieredStorage.secretName"),
     ({"sasl": {"secretName": "sasl"}, "monitoring": {"serviceMonitor": {"enabled": True}}}, "needs a login"),
     ({"apply": {"resources": {"users": [{"name": "alice", "password": "secret"}]}}}, "Use passwordEnv"),
 ])

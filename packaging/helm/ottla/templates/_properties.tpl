@@ -91,7 +91,7 @@ pattern is wide. A value that is only a reference to a variable holds no secret.
 {{- range $key, $value := (first .).Values.config }}
 {{- /* JSON has the escapes of a properties file, and prints 604800000 where a template prints 6.048e+08. */}}
 {{- $text := toRawJson $value | trimPrefix "\"" | trimSuffix "\"" }}
-{{- $looksSecret := or (regexMatch $secretKey $key) (regexMatch `://[^/]*@|PRIVATE KEY` $text) }}
+{{- $looksSecret := or (regexMatch $secretKey $key) (regexMatch `://.*[@?]|[?&]sig=|PRIVATE KEY` $text) }}
 {{- if eq $wantsSecrets (and $looksSecret (not (regexMatch `^\$\{env:SECRET_\w*\}$` $text))) }}
 {{ $key }}={{ $text }}
 {{- end }}

@@ -57,7 +57,7 @@
     {{- fail "Set tieredStorage.url, or the other tieredStorage values have no effect" }}
   {{- end }}
   {{- range $key, $url := pick .tieredStorage "url" "endpoint" }}
-    {{- if regexMatch "://[^/@]*:[^/@]*@" (toString $url) }}
+    {{- if and (regexMatch "[@?]" (toString $url)) (not (regexMatch "(?i)^file:///" (toString $url))) }}
       {{- fail (printf "The credentials in tieredStorage.%s would be stored in a ConfigMap. Use tieredStorage.secretName" $key) }}
     {{- end }}
   {{- end }}
