@@ -222,6 +222,7 @@ def test_unsafe_values_are_rejected(offline: ControlPlane, values: Json, message
     ("apply: {resources: {scope: {exclude: {topics: %s}}}}", "2024.10"),
     ("apply: {resources: {users: [{name: %s, passwordEnv: PASSWORD}]}}", "007"),
     ("apply: {resources: {acls: [{principal: 'User:a', group: %s, operations: [Read]}]}}", "on"),
+    ("apply: {resources: {acls: [{principal: 'User:a', group: {exact: %s}, operations: [{exact: Write}]}]}}", "0123"),
     ("apply: {resources: {quotas: [{clientId: %s, config: {producer_byte_rate: 1}}]}}", "1.10"),
     ("apply: {resources: {topics: [{name: a, config: {max.compaction.lag.ms: %s}}]}}", "9223372036854775807"),
     ("config: {log.flush.interval.messages: %s}", "9223372036854775807"),
