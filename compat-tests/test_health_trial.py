@@ -79,6 +79,20 @@ def test_an_address_that_leads_to_another_broker_or_nowhere_is_a_problem(ends):
     until_shown(first, "TRIAL_FAILED", "broker 2: Connecting.*leads to another broker")
 
 
+@pytest.mark.parametrize("inside", ["closed", "the controller's"])
+def test_a_port_that_is_mapped_from_outside_is_unknown_and_the_trial_still_runs(new_broker, inside):
+    node = new_broker("trial-mapped", {"transaction.state.log.replication.factor": 2}, start=False)
+    node.properties["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{free_port() if inside == 'closed' else node.controller_port}"
+    enable_http(node)
+    node.start()
+
+    def report():
+        response = node_get(node, "/health/cluster")
+        return response.status, response.json()["status"], {it["code"] for it in response.json()["findings"]}
+
+    until("only the address is unchecked", lambda: report() == (200, "unknown", {"TRIAL_SKIPPED", "TOPIC_CREATION_BLOCKED"}))
+
+
 @pytest.mark.long
 def test_a_denied_step_is_unknown_and_an_expiring_certificate_is_a_warning(ends, tmp_path):
     ca = CertificateAuthority(tmp_path, "ca")

@@ -29,11 +29,18 @@ pub(super) struct NodeTrial {
     env: Env,
     broker: Arc<Broker>,
     to_brokers: Arc<dyn Net>,
+    /// Where this broker dials itself, if its advertised address does not work from here.
+    own_address: Option<Address>,
 }
 
 impl NodeTrial {
     pub(super) fn new(env: &Env, broker: &Arc<Broker>, to_brokers: &Arc<dyn Net>) -> NodeTrial {
-        NodeTrial { env: env.clone(), broker: Arc::clone(broker), to_brokers: Arc::clone(to_brokers) }
+        NodeTrial {
+            env: env.clone(),
+            broker: Arc::clone(broker),
+            to_brokers: Arc::clone(to_brokers),
+            own_address: None,
+        }
     }
 
     pub(super) async fn run(&self, diagnosis: &mut Diagnosis) {
@@ -43,11 +50,36 @@ impl NodeTrial {
             return;
         }
         let checks_addresses = !diagnosis.has(Code::BrokersUnreachable) && self.broker.config.is_broker;
-        let client = AdminClient::with_dialer(&self.env, Box::new(self.clone()), OPERATION_TIMEOUT);
+        let mut dialer = self.clone();
+        if let Some((address, why)) = Box::pin(self.check_own_address()).await {
+            dialer.own_address = Some(address);
+            diagnosis.add(Code::TrialSkipped, why);
+        }
+        let client = AdminClient::with_dialer(&self.env, Box::new(dialer), OPERATION_TIMEOUT);
         let addresses =
             async { if checks_addresses { self.check_client_addresses().await } else { Vec::new() } };
         let ((), findings) = join(trial(&client, diagnosis), addresses).await;
         findings.into_iter().for_each(|(code, item)| diagnosis.add(code, item));
+    }
+
+    /// A container may advertise an address that works only outside it. Returns the local address to use instead, and the reason.
+    async fn check_own_address(&self) -> Option<(Address, String)> {
+        let (image, config) = (self.broker.image(), &self.broker.config);
+        let endpoint = image.brokers().get(config.node_id)?.endpoint(&config.inter_broker_listener_name)?;
+        let local = self.local_address(endpoint)?;
+        if local == address_of(endpoint) {
+            return None;
+        }
+        let (code, why) = self.check_address(config.node_id, endpoint, false).await?;
+        (code == Code::TrialSkipped).then_some((local, why))
+    }
+
+    /// The address at which this broker has bound the listener of `endpoint`. `None` if the system has chosen the port.
+    fn local_address(&self, endpoint: &Endpoint) -> Option<Address> {
+        let listeners = &self.broker.config.broker_listeners;
+        let bound = listeners.iter().find(|it| *it.listener == *endpoint.listener && it.port != 0)?;
+        let host = bound.host.as_deref().filter(|host| !matches!(*host, "0.0.0.0" | "::"));
+        Some(Address { host: host.unwrap_or("localhost").to_owned(), port: bound.port })
     }
 
     async fn check_client_addresses(&self) -> Vec<(Code, String)> {
@@ -97,8 +129,10 @@ impl NodeTrial {
             |_| Err((Code::TrialSkipped, format!("no response within {} ms", ADDRESS_TIMEOUT.as_millis())));
         let (code, why) = timeout(ADDRESS_TIMEOUT, check).await.unwrap_or_else(timed_out).err()?;
         let (listener, address, me) = (&endpoint.listener, address_of(endpoint), self.broker.config.node_id);
+        // A port that is mapped to this broker's from outside may be closed here, or belong to another listener.
+        let is_mapped = id == me && self.local_address(endpoint).is_some_and(|it| it.port != endpoint.port);
         Some((
-            code,
+            if is_mapped { Code::TrialSkipped } else { code },
             format!(
                 "broker {id}: Connecting from node {me} to listener {listener} ({address}) failed: {why}"
             ),
@@ -111,14 +145,12 @@ impl NodeTrial {
         let endpoint = image.brokers().get(id).and_then(|it| it.endpoint(listener));
         let endpoint = endpoint
             .ok_or_else(|| AdminError::Unreachable(format!("broker {id} has no listener {listener}")))?;
+        let own_address = if id == config.node_id { self.own_address.clone() } else { None };
+        let address = own_address.unwrap_or_else(|| address_of(endpoint));
         let failed = |error: io::Error| {
-            format!(
-                "node {} cannot connect to broker {id} at {}: {error}",
-                config.node_id,
-                address_of(endpoint)
-            )
+            format!("node {} cannot connect to broker {id} at {address}: {error}", config.node_id)
         };
-        let conn = self.to_brokers.connect(&endpoint.host, endpoint.port).await;
+        let conn = self.to_brokers.connect(&address.host, address.port).await;
         let conn = conn.map_err(|error| AdminError::Unreachable(failed(error)))?;
         match self.to_brokers.secure(conn, &endpoint.host).await {
             Ok(secured) => Ok(dialed(&self.env, secured.conn, endpoint, secured.session_lifetime)),
