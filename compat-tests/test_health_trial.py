@@ -140,6 +140,20 @@ def test_the_probe_creates_no_topic_that_it_could_not_delete(start):
     assert cli.items("topics", "list") == []
 
 
+def test_the_probe_leaves_out_a_cordoned_broker(ends):
+    cluster = ends(Cluster("probe-cordoned", nodes=2, controllers=1))
+    cluster.start()
+    create_coordinator_topics(cluster.node(1))
+    cli = Cli("-b", cluster.node(1).bootstrap)
+    cli.run("configs", "set", "--broker", 2, "cordoned.log.dirs=*")
+
+    def is_left_out():
+        done = cli.run("cluster", "health", "--probe", status=None)
+        return done.returncode == 0 and "broker 2: it is cordoned" in done.stdout and "through 1 broker" in done.stderr
+
+    until("the probe passes without broker 2", is_left_out)
+
+
 def test_lag_leaves_out_deleted_records_and_its_cap_drops_idle_groups(start):
     node, cli = start("lag-cap", {"metrics.consumer.lag.interval.ms": 100, "metrics.consumer.lag.max.series": 2, "offsets.topic.num.partitions": 1})
     cli.run("produce", "orders", stdin="record\n" * 10)

@@ -5,11 +5,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::trial::{Failure, Step, add_failures};
-use super::{Code, Diagnosis};
+use super::{CHECK_TIMEOUT, Code, Diagnosis};
 use crate::admin::explain::probe::within;
 use crate::admin::fetching::{self, FetchOptions, PARTITION_BYTES};
 use crate::admin::items::{has_code, only};
 use crate::admin::leaders::{Leaders, check_partition};
+use crate::admin::partition_states::log_dirs;
 use crate::admin::topics::{self, NewTopic};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::env::Env;
@@ -40,6 +41,10 @@ pub async fn probe(
             return Ok(0);
         }
     };
+    let brokers = without_cordoned(client, diagnosis, brokers).await;
+    if brokers.is_empty() {
+        return Ok(0);
+    }
     // The creation is not interrupted, because a deletion that overtook it would leave the topic behind.
     let created = within(client, STEP_TIMEOUT, create(client, &topic, &brokers)).await;
     let is_rejected =
@@ -71,6 +76,29 @@ async fn prepare(client: &AdminClient, topic: &str) -> Result<Vec<NodeId>, Failu
     let brokers = brokers.map_err(|error| Failure::of(Step::Metadata, None, "", &error))?;
     delete(client, topic).await.map_err(|error| Failure::of(Step::TopicDeletion, None, topic, &error))?;
     Ok(brokers)
+}
+
+/// A cordoned broker serves its clients, but accepts no new replica.
+async fn without_cordoned(
+    client: &AdminClient,
+    diagnosis: &mut Diagnosis,
+    brokers: Vec<NodeId>,
+) -> Vec<NodeId> {
+    let mut checks = Vec::new();
+    for id in &brokers {
+        checks.push(within(client, CHECK_TIMEOUT, log_dirs(client, *id, false)));
+    }
+    let responses = join_all(checks).await;
+    let mut usable = Vec::new();
+    for (id, response) in brokers.into_iter().zip(responses) {
+        if response.is_ok_and(|dirs| !dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned)) {
+            diagnosis
+                .add(Code::TrialSkipped, format!("broker {id}: it is cordoned, so the probe leaves it out"));
+        } else {
+            usable.push(id);
+        }
+    }
+    usable
 }
 
 /// Each broker leads the partition at its position.

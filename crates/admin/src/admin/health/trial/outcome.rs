@@ -84,7 +84,9 @@ impl Failure {
             return Failure::new(step, broker, subject, &error.to_string());
         };
         let name = error.code.name();
+        // The probe's assignment is invalid if it includes a broker whose cordon the user may not see.
         let is_skipped = name.ends_with("AUTHORIZATION_FAILED")
+            || error.code == ErrorCode::InvalidReplicaAssignment
             || matches!(error.code, ErrorCode::UnsupportedVersion | ErrorCode::TopicDeletionDisabled);
         // The error's own text would advise running the health check.
         let text = error.message.as_ref().map_or_else(|| name.to_owned(), |why| format!("{name}: {why}"));
