@@ -184,3 +184,12 @@ def test_runbooks_come_from_the_binary(start):
     assert "disk-full" in offline.run("runbook", "missing", status=2).stderr
     assert b"do not delete segment files by hand" in node_get(node, "/console/runbook?name=disk-full").body
     assert node_get(node, "/console/runbook?name=missing").status == 400
+
+
+def test_the_explain_pages_link_to_runbooks(ends):
+    cluster = ends(Cluster("runbook-links", nodes=2, controllers=1))
+    controller, broker = cluster.nodes
+    enable_http(broker)
+    cluster.start()
+    controller.kill()
+    until("the page has the link", lambda: b"runbook?name=no-active-controller" in node_get(broker, "/console/group/explain?group=billing").body)

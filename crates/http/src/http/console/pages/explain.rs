@@ -6,13 +6,14 @@ use super::form::{Field, Form};
 use super::group::LoadedGroup;
 use super::text::Url;
 use super::view::{Card, Notice, Page, Span, Tone};
-use super::{Reply, topic};
+use super::{Reply, runbook, topic};
 use crate::admin::explain::group::{NOT_FOUND, UNAVAILABLE, explain_group};
 use crate::admin::explain::{
     AccessQuestion, Explanation, Finding, Severity, explain_access, explain_partition, explain_topic,
     with_controller_check,
 };
 use crate::admin::health::Code;
+use crate::admin::runbooks::Runbook;
 
 fn with_findings(cx: &Context, mut page: Page, explanation: Outcome<Explanation>) -> Reply {
     let findings = match explanation {
@@ -36,6 +37,7 @@ pub(super) fn notice(finding: &Finding) -> Notice {
     };
     let notice =
         finding.evidence.iter().fold(Notice::new(tone, &finding.cause, &step), |notice, it| notice.item(it));
+    let notice = Runbook::named_in(&finding.next_step).map(runbook::link).fold(notice, Notice::link);
     notice.link(Span::code(finding.code).class("code muted"))
 }
 

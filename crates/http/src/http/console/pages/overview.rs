@@ -10,14 +10,13 @@ use super::failure::{Needs as _, Outcome, Resource};
 use super::form::Form;
 use super::text::{self, Url};
 use super::view::{Card, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Reply, explain, runbook, settings, topic};
+use super::{Reply, explain, settings, topic};
 use crate::admin::activity::GroupQuery;
 use crate::admin::cluster::{self, ClusterNode, EndpointType, Quorum, QuorumRole};
 use crate::admin::configs::ConfigKind;
 use crate::admin::explain::Severity;
 use crate::admin::health::{Code, Diagnosis, Liveness, Status, controller_state, describe_rejections};
 use crate::admin::partition_states::log_dirs;
-use crate::admin::runbooks::Runbook;
 use crate::admin::topics::{self, Topic};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
 
@@ -162,10 +161,7 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         Err(failure) => cx.lacking("the health, the charts and the quorum", failure),
     };
     let mut page = Page::new("Overview").with(&summary);
-    for finding in &diagnosis.findings() {
-        let links = Runbook::named_in(&finding.next_step).map(runbook::link);
-        page.add(&links.fold(explain::notice(finding), Notice::link));
-    }
+    diagnosis.findings().iter().for_each(|finding| page.add(&explain::notice(finding)));
     if permitted.is_err() {
         return Ok(page.with(&tiles).with(&brokers).into());
     }
