@@ -35,7 +35,7 @@ DENIED = 40301
 # Each of these users has the right of its name on the topics that start with `shop`.
 RIGHTS = ("read", "write", "delete", "describe", "describe_configs", "alter_configs")
 JAAS = (f'{JAVA_SECURITY}.plain.PlainLoginModule required username="admin" password="admin-secret" '
-        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", "owner", "limited", "burst", "importer", *RIGHTS)) + ";")
+        + " ".join(f'user_{it}="{it}-secret"' for it in ("admin", "nobody", "guessed", "owner", "limited", "burst", "importer", "slow", *RIGHTS)) + ";")
 SASL = {
     "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
@@ -82,7 +82,7 @@ def node(request):
              for user, right, kind, name in (
         ("owner", "ALL", ResourceType.TOPIC, "own"), ("owner", "ALL", ResourceType.TOPIC, "own-too"), ("owner", "READ", ResourceType.TOPIC, "shop"),
         ("limited", "WRITE", ResourceType.TOPIC, "limited"), ("burst", "ALL", ResourceType.TOPIC, "burst"),
-        ("importer", "ALTER_CONFIGS", ResourceType.BROKER, "kafka-cluster"))]
+        ("importer", "ALTER_CONFIGS", ResourceType.BROKER, "kafka-cluster"), ("slow", "ALTER_CONFIGS", ResourceType.BROKER, "kafka-cluster"))]
     for created in made.admin.create_acls(acls).values():
         created.result(60)
     # A broker that has `_schemas` also has the ACLs before it.
@@ -251,6 +251,27 @@ def test_an_import_deletes_nothing_without_the_right_and_keeps_its_ids(node):
     assert owner.error("POST", "/subjects/:.moved:own/versions", schema_request(ORDER)) == DENIED
     importer.call("DELETE", "/mode/:.moved:")
     assert owner.register(":.moved:own", ORDER) == 2
+
+
+def test_an_import_that_waits_deletes_nothing_without_the_right(node):
+    """The quota delays each request after its authorization. Meanwhile one context leaves IMPORT, and the other loses its live version."""
+    admin, slow = as_user(node, "admin"), as_user(node, "slow")
+    for context in ("left", "emptied"):
+        admin.register(f":.{context}:payroll", SECRET)
+    admin.call("DELETE", "/subjects/:.left:payroll")
+    admin.call("PUT", "/mode/:.left:?force=true", {"mode": "IMPORT"})
+    assert ottla(node, "admin", "quotas", "set", "--user", "slow", "producer_byte_rate=1000").returncode == 0
+    until("the quota is set", lambda: "slow" in ottla(node, "admin", "quotas", "list").stdout)
+    slow.call("PUT", "/config/:.slow:", {"defaultMetadata": {"properties": {"a": "x" * 11_000}}})
+    with contextlib.closing(slow.connect()) as left, contextlib.closing(slow.connect()) as emptied:
+        for connection, context in ((left, "left"), (emptied, "emptied")):
+            connection.request("PUT", f"/mode/:.{context}:", json.dumps({"mode": "IMPORT"}), slow.headers)
+        assert admin.get("/mode/:.left:") == {"mode": "IMPORT"}
+        admin.call("DELETE", "/mode/:.left:")
+        admin.call("DELETE", "/subjects/:.emptied:payroll")
+        for connection in (left, emptied):
+            connection.getresponse().read()
+    assert [admin.request("GET", f"/subjects/:.{it}:payroll/versions?deleted=true").text for it in ("left", "emptied")] == ["[1]"] * 2
 
 
 def test_validation_quotes_no_schema_that_the_producer_may_not_read(node):

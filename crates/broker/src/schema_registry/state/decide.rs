@@ -111,8 +111,7 @@ impl RecordWriter<'_> {
             let versions: Vec<_> =
                 state.schema_keys(scope).iter().filter_map(|key| state.served(key)).collect();
             if versions.iter().any(|it| !it.deleted) {
-                let message = "Cannot import since found existing subjects. Delete them, or set force=true";
-                return Err(RegistryError::not_permitted(message.to_owned()));
+                return Err(RegistryError::import_over_live_subjects());
             }
             // Tombstones have the effect of Confluent's CLEAR_SUBJECT, and keep it under compaction.
             self.remove_unreferenced(&versions);

@@ -57,6 +57,11 @@ impl RegistryError {
         Self::new(Self::SCHEMA_NOT_FOUND, "Schema not found")
     }
 
+    pub(crate) fn import_over_live_subjects() -> RegistryError {
+        let message = "Cannot import since found existing subjects. Delete them, or set force=true";
+        Self::new(Self::NOT_PERMITTED, message)
+    }
+
     pub(super) fn invalid_schema(reason: &str) -> RegistryError {
         Self::new(Self::INVALID_SCHEMA, format!("Invalid schema: {reason}"))
     }
