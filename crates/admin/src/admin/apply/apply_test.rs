@@ -313,6 +313,31 @@ fn strimzi_resources_describe_only_themselves() {
 }
 
 #[test]
+fn a_secret_sets_only_a_real_and_unambiguous_password() {
+    let user = "apiVersion: kafka.strimzi.io/v1\nkind: KafkaUser\nmetadata: {name: a}\n\
+                spec: {authentication: {type: scram-sha-512}}\n";
+    let secret = |field: &str, value: &str| {
+        format!(
+            "---\napiVersion: v1\nkind: Secret\nmetadata: {{name: a}}\n{field}: {{password: '{value}'}}\n"
+        )
+    };
+    for (field, value) in [
+        ("stringData", "ENC[AES256_GCM,data:abc=,type:str]"),
+        ("data", "ENC[AES256_GCM,data:abc=,type:str]"),
+        ("stringData", "${PASSWORD}"),
+        ("stringData", "<path:kafka#password>"),
+        ("data", "JHtQV30="),
+    ] {
+        let manifest = parse(format!("{user}{}", secret(field, value)).as_bytes()).unwrap();
+        assert_eq!((password(&manifest, "a"), manifest.warnings.len()), (None, 1), "{value}");
+    }
+    let first = format!("{user}{}", secret("stringData", "hunter2"));
+    let same = parse(format!("{first}{}", secret("data", "aHVudGVyMg==")).as_bytes()).unwrap();
+    assert_eq!(password(&same, "a"), Some("hunter2"));
+    assert!(error(&format!("{first}{}", secret("stringData", "hunter3"))).contains("different password"));
+}
+
+#[test]
 fn an_export_keeps_every_name() {
     let names = [
         "0123",

@@ -36,6 +36,9 @@ const QUOTAS: [(&str, &str); 4] = [
     ("requestPercentage", "request_percentage"),
     ("controllerMutationRate", "controller_mutation_rate"),
 ];
+/// The start and the end of what SOPS, Flux, Argo CD, kustomize and template engines replace before a Secret reaches Kubernetes.
+const PLACEHOLDERS: [(&str, &str); 7] =
+    [("ENC[", "]"), ("${", "}"), ("$(", ")"), ("{{", "}}"), ("<", ">"), ("ref+", ""), ("vault:", "")];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Authentication {
@@ -187,20 +190,42 @@ fn password(
                 .zip(text_at(it, &["metadata", "namespace"]))
                 .is_none_or(|(ours, theirs)| ours == theirs)
     };
+    let mut found: Option<String> = None;
     for secret in secrets.iter().copied().filter(is_named) {
-        if let Some(node) = secret.get("stringData").and_then(|it| it.get(key)) {
-            return password_line(node.at, node.text()?).map(Some);
+        let plain = secret.get("stringData").and_then(|it| it.get(key));
+        let Some(node) = plain.or(secret.get("data").and_then(|it| it.get(key))) else { continue };
+        let mut text = node.text()?.to_owned();
+        if plain.is_none() && !is_placeholder(&text) {
+            text = decoded(node.at, &text)?;
         }
-        if let Some(node) = secret.get("data").and_then(|it| it.get(key)) {
-            return password_line(node.at, &decoded(node.at, node.text()?)?).map(Some);
+        if is_placeholder(&text) {
+            let why = format!(
+                "This value is encrypted or a placeholder, so the password of {user} is not set or changed"
+            );
+            builder.manifest.warnings.push((node.at, why));
+            return Ok(None);
         }
+        let line = password_line(node.at, &text)?;
+        // Overlays have a Secret for each environment, and the first may be that of a test cluster.
+        if found.as_ref().is_some_and(|it| *it != line) {
+            return Err(node
+                .at
+                .error(format!("Another Secret of this name has a different password for {user}")));
+        }
+        found = Some(line);
     }
-    if let Some(node) = reference {
+    if let Some(node) = reference.filter(|_| found.is_none()) {
         let why =
             format!("The files lack this Secret or its key, so the password of {user} is not set or changed");
         builder.manifest.warnings.push((node.at, why));
     }
-    Ok(None)
+    Ok(found)
+}
+
+/// As a password, such text would lock out the application and admit every reader of the repository.
+fn is_placeholder(text: &str) -> bool {
+    let text = text.trim();
+    PLACEHOLDERS.into_iter().any(|(start, end)| text.starts_with(start) && text.ends_with(end))
 }
 
 fn decoded(at: Position, text: &str) -> Result<String, ApplyError> {
