@@ -291,6 +291,12 @@ spec:
 ";
 
 #[test]
+fn an_unmanaged_topic_does_not_keep_a_revoked_acl() {
+    let scope = parse(RESOURCES.as_bytes()).unwrap().scope;
+    assert!(scope.owns_acl(&acl("User:stated", "foreign")));
+}
+
+#[test]
 fn strimzi_resources_describe_only_themselves() {
     let manifest = parse(RESOURCES.as_bytes()).unwrap();
     let passwords = ["CN=shop", "generated", "stated"].map(|it| password(&manifest, it));

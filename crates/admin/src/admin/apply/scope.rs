@@ -23,6 +23,8 @@ pub(super) struct Scope {
     /// Names, and prefixes that end with `*`.
     included: [Option<BTreeSet<String>>; 3],
     excluded: [BTreeSet<String>; 3],
+    /// The names of paused and unmanaged resources. Unlike an excluded topic, such a topic does not protect the ACLs on it.
+    skipped: [BTreeSet<String>; 3],
     /// The sections that the files have in ottla's format. Without included names, such a section describes the whole cluster.
     pub(super) whole_sections: BTreeSet<&'static str>,
     /// A KafkaUser describes all ACLs and quotas of its own user, and says nothing about other users.
@@ -81,12 +83,12 @@ impl Scope {
         Ok(())
     }
 
-    pub(super) fn exclude(&mut self, kind: NameKind, name: String) {
-        self.excluded[kind as usize].insert(name);
+    pub(super) fn skip(&mut self, kind: NameKind, name: String) {
+        self.skipped[kind as usize].insert(name);
     }
 
     fn is_excluded(&self, kind: NameKind, name: &str) -> bool {
-        has_match(&self.excluded[kind as usize], name)
+        has_match(&self.excluded[kind as usize], name) || self.skipped[kind as usize].contains(name)
     }
 
     /// True if the scope itself names it, so that its ownership is stated instead of assumed.
@@ -126,7 +128,8 @@ impl Scope {
     pub(super) fn owns_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:");
         if user.is_some_and(|it| self.is_excluded(NameKind::User, it))
-            || (acl.pattern.resource_type == "TOPIC" && self.is_excluded(NameKind::Topic, &acl.pattern.name))
+            || (acl.pattern.resource_type == "TOPIC"
+                && has_match(&self.excluded[NameKind::Topic as usize], &acl.pattern.name))
         {
             return false;
         }

@@ -114,7 +114,7 @@ fn skip_if_unmanaged(builder: &mut Builder<'_>, resource: &Node, kind: NameKind,
         .manifest
         .warnings
         .push((resource.at, format!("Skipping {name}: it has the annotation {key}={value}")));
-    builder.manifest.scope.exclude(kind, name.to_owned());
+    builder.manifest.scope.skip(kind, name.to_owned());
     true
 }
 
