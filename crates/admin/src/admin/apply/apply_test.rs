@@ -233,6 +233,21 @@ fn every_internal_topic_of_streams_is_known() {
 }
 
 #[test]
+fn a_kafka_user_owns_both_of_its_names() {
+    let scope = parse(RESOURCES.as_bytes()).unwrap().scope;
+    assert!(scope.owns_user("shop") && scope.owns_quota(&entity("user", Some("shop"))));
+    assert!(scope.owns_acl(&acl("User:shop", "a")) && scope.owns_acl(&acl("User:CN=stated", "a")));
+    for other in [
+        "users: [{name: shop, keepPassword: true}]",
+        "scope: {users: [CN=shop, generated, stated]}",
+        "scope: {exclude: {users: shop}}",
+    ] {
+        let scope = parse(format!("{other}\n---{RESOURCES}").as_bytes()).unwrap().scope;
+        assert!(!scope.owns_acl(&acl("User:shop", "a")), "{other}");
+    }
+}
+
+#[test]
 fn a_scope_limits_what_is_owned() {
     let sections = "topics: []\nusers: []\nacls: []\nquotas: []\n";
     let text = format!(

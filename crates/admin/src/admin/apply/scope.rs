@@ -121,7 +121,9 @@ impl Scope {
 
     pub(super) fn owns_user(&self, name: &str) -> bool {
         !self.is_excluded(NameKind::User, name)
-            && (self.is_whole("users") || self.includes(NameKind::User, name))
+            && (self.is_whole("users")
+                || self.includes(NameKind::User, name)
+                || self.resource_users.contains(name))
     }
 
     /// An ACL belongs to its principal. One for `User:*` belongs to the whole cluster.

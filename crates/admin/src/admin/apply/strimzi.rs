@@ -63,7 +63,7 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
     }
     let secrets: Vec<&Node> =
         resources.iter().copied().filter(|it| text_at(it, &["kind"]) == Some("Secret")).collect();
-    let mut clusters = BTreeSet::new();
+    let (mut clusters, mut other_names) = (BTreeSet::new(), Vec::new());
     for resource in resources {
         let kind = required(resource, "kind")?;
         let is_strimzi = required(resource, "apiVersion")?.text()?.starts_with(API_GROUP);
@@ -74,7 +74,7 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
                     .error(format!("Only an apiVersion that starts with {API_GROUP} is supported")));
             }
             "KafkaTopic" => read_topic(builder, resource)?,
-            "KafkaUser" => read_user(builder, resource, &secrets)?,
+            "KafkaUser" => read_user(builder, resource, &secrets, &mut other_names)?,
             "Secret" => continue,
             other if is_strimzi && !OTHER_KINDS.contains(&other) => {
                 return Err(kind.at.error("Unknown kind: use KafkaTopic or KafkaUser"));
@@ -92,6 +92,14 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
                 "The resources have several strimzi.io/cluster labels, such as {cluster}. All go to one cluster"
             );
             builder.manifest.warnings.push((resource.at, why));
+        }
+    }
+    // A KafkaUser owns both NAME and CN=NAME, so that a change of its authentication revokes the previous login.
+    for (at, other) in other_names {
+        let manifest = &mut builder.manifest;
+        let is_listed = manifest.users.as_ref().is_some_and(|it| it.contains_key(&other));
+        if !is_listed && manifest.scope.check_entry(NameKind::User, &other, at).is_ok() {
+            manifest.scope.resource_users.insert(other);
         }
     }
     Ok(())
@@ -132,7 +140,13 @@ fn read_topic(builder: &mut Builder<'_>, resource: &Node) -> Result<(), ApplyErr
     builder.add_topic(resource.at, topic, wanted)
 }
 
-fn read_user(builder: &mut Builder<'_>, resource: &Node, secrets: &[&Node]) -> Result<(), ApplyError> {
+/// Adds to `other_names` the name that the user would have with another type of authentication.
+fn read_user(
+    builder: &mut Builder<'_>,
+    resource: &Node,
+    secrets: &[&Node],
+    other_names: &mut Vec<(Position, String)>,
+) -> Result<(), ApplyError> {
     let (short_name, spec) = (resource_name(resource)?, resource.get("spec"));
     spec.map(|it| check_keys(it, &["authentication", "authorization", "quotas", "template"])).transpose()?;
     let part = |key: &str| spec.and_then(|it| it.get(key));
@@ -146,10 +160,13 @@ fn read_user(builder: &mut Builder<'_>, resource: &Node, secrets: &[&Node]) -> R
         ];
         authentication = choice(required(node, "type")?, &types)?;
     }
-    let user = if authentication == Authentication::Tls { format!("CN={short_name}") } else { short_name };
+    let subject = format!("CN={short_name}");
+    let (user, other) =
+        if authentication == Authentication::Tls { (subject, short_name) } else { (short_name, subject) };
     if skip_if_unmanaged(builder, resource, NameKind::User, &user) {
         return Ok(());
     }
+    other_names.push((resource.at, other));
     let mut wanted = UserSpec::External;
     if authentication == Authentication::Scram {
         let stated = part("authentication").and_then(|it| it.get("password"));
