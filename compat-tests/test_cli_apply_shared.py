@@ -175,6 +175,20 @@ def test_a_folder_with_strimzi_resources(node, admin, tmp_path):  # noqa: F811
     assert "the folder has no" in admin.run("apply", tmp_path / "empty", status=2).stderr
 
 
+def test_pruning_stops_where_files_may_be_missing(admin, tmp_path):
+    settle(admin, {"topics": [{"name": "gap-a"}, {"name": "gap-b"}]})
+    (tmp_path / "a.yaml").write_text("scope: {topics: gap-*}\ntopics: [{name: gap-a}]\n")
+    shared = tmp_path / "shared"
+    shared.mkdir()
+    assert f"{shared} is an empty folder" in admin.run("apply", tmp_path, "--prune", "--yes", status=2).stderr
+    shared.rmdir()
+    shared.symlink_to(tmp_path / "absent")
+    assert f"{shared} is an empty folder or a broken link" in admin.run("apply", tmp_path, "--prune", "--yes", status=2).stderr
+    assert admin.items("apply", tmp_path) == []
+    shared.unlink()
+    assert [item["name"] for item in admin.items("apply", tmp_path, "--prune", "--dry-run")] == ["gap-b"]
+
+
 def test_waiting_for_brokers_does_not_hide_a_failed_login(node, admin):  # noqa: F811
     assert "1 of 2 brokers are online" in apply(admin, {}, "--brokers", "2", status=1).stderr
     settings = ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-512", "sasl.username=a", "sasl.password=wrong")

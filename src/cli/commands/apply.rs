@@ -82,6 +82,16 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
         cx.out.warn_once(&format!("{}: {warning}", sources.place(*at)));
     }
     let (mut client, mut plan) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
+    if let Some(gap) = sources.gap()
+        && let Some(change) = plan.changes.iter().find(|it| it.action == "delete")
+    {
+        let (kind, name) = change.subject();
+        return Err(AdminError::Usage(format!(
+            "--prune would delete {kind} {name}, but files may be missing: {} is an empty folder or a broken link. \
+             Restore or remove it. Nothing was changed",
+            gap.display()
+        )));
+    }
     plan.warnings.iter().for_each(|warning| cx.out.warn_once(warning));
     plan.notes.iter().for_each(|note| cx.out.note(note));
 

@@ -31,6 +31,7 @@ pub struct Sources {
     seen: BTreeSet<PathBuf>,
     bytes: usize,
     entries: usize,
+    gap: Option<PathBuf>,
 }
 
 fn unreadable(path: &Path, why: impl Display) -> AdminError {
@@ -74,6 +75,9 @@ impl Sources {
                 format!("the limits are {FOLDER_DEPTH_MAX} levels of folders and {ENTRIES_MAX} entries");
             return Err(unreadable(path, why));
         }
+        if entries.is_empty() {
+            self.gap = Some(path.to_owned());
+        }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         let mut count = 0;
         for entry in entries.iter().filter(|it| !is_hidden(&it.name)) {
@@ -86,6 +90,8 @@ impl Sources {
             } else if entry.name.to_ascii_lowercase().strip_suffix(".txt").is_some_and(is_document) {
                 // Notepad adds this ending, and Explorer hides it. Skipping the file would let --prune delete what it lists.
                 return Err(unreadable(&inner, "remove .txt from its name, or move it out of the folder"));
+            } else if disk.metadata(&inner).is_err() {
+                self.gap = Some(inner);
             }
         }
         Ok(count)
@@ -106,6 +112,11 @@ impl Sources {
         let directory = path.parent().unwrap_or(Path::new("")).to_owned();
         self.files.push(Source { name: path.display().to_string(), directory, content });
         Ok(())
+    }
+
+    /// An empty subfolder or a broken link. It may stand for files that are missing, as a submodule does before its checkout.
+    pub fn gap(&self) -> Option<&Path> {
+        self.gap.as_deref()
     }
 
     pub fn name(&self, at: Position) -> &str {
