@@ -128,6 +128,15 @@ def test_a_deletion_names_what_it_deletes(node):
     assert "subject :.gone:target" in cli(node, "schemas", "mode", "--set", "IMPORT", "--schema-context", "gone").stderr
 
 
+def test_the_settings_of_an_alias_are_those_of_its_target(node):
+    registry, flags = Registry(node), ["--schema-context", "renamed"]
+    registry.register(":.renamed:target", ORDER)
+    registry.call("PUT", "/config/:.renamed:target", {"compatibility": "NONE"})
+    registry.call("PUT", "/config/:.renamed:alias", {"alias": "target", "compatibility": "FULL"})
+    assert [schemas(node, it, "alias", *flags)["compatibility"] for it in ("describe", "compatibility")] == ["NONE", "NONE"]
+    assert "alias of subject :.renamed:target" in cli(node, "schemas", "mode", "alias", "--set", "READONLY", *flags, status=1).stderr
+
+
 def test_a_takeover_is_safe_only_if_both_registries_respond_alike(node, new_broker):
     old, flags = new_broker("cli-schemas-old", start=False), ["--schema-context", "moved", f"-Xschema.registry.url={registry_url(node)}"]
     enable_registry(old)

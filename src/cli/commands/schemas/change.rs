@@ -85,6 +85,13 @@ pub(super) async fn setting(
     force: bool,
 ) -> Result<(), AdminError> {
     let value = if let Some(value) = &args.set {
+        if let Some(target) = client.alias_target(subject).await? {
+            let (alias, name) = (subject.unwrap_or_default(), setting.name());
+            let why = format!(
+                "Subject {alias} is an alias of subject {target}, whose {name} applies. Name that subject"
+            );
+            return Err(KafkaError::new(ErrorCode::InvalidRequest, why).into());
+        }
         let value =
             value.trim().to_ascii_uppercase().replace('-', if setting == Setting::Mode { "" } else { "_" });
         let purges = setting == Setting::Mode && value == "IMPORT" && !force;
@@ -109,7 +116,7 @@ pub(super) async fn setting(
                 setting.name()
             ));
         }
-        client.setting(setting, subject).await?
+        client.governing_setting(setting, subject).await?
     };
     out.result(&json!({"subject": subject, setting.name(): value}), |out| {
         let scope = subject.map_or_else(|| "the registry".to_owned(), |it| format!("subject {it}"));

@@ -46,7 +46,8 @@ pub(super) async fn describe(out: &Output, client: &SchemaClient, subject: &str)
     for setting in [Setting::Compatibility, Setting::Mode] {
         // The settings need a permission of their own, and not every registry has modes.
         let warn = |error| out.warn_once(&format!("Cannot read the {}: {error}", setting.name()));
-        result[setting.name()] = client.setting(setting, Some(subject)).await.map_err(warn).ok().into();
+        result[setting.name()] =
+            client.governing_setting(setting, Some(subject)).await.map_err(warn).ok().into();
     }
     out.result(&result, |out| {
         out.line(&format!(

@@ -165,11 +165,29 @@ impl SchemaClient {
         Ok(messages.unwrap_or_else(|| vec!["The registry reports no reason".to_owned()]))
     }
 
+    async fn configured_alias(&self, subject: &str) -> Result<Option<String>, AdminError> {
+        let config = if_found(self.call("GET", &format!("/config/{}", segment(subject)?), "").await)?;
+        let alias = config.and_then(|it| string(&it["alias"])).filter(|it| !it.is_empty());
+        Ok(alias.map(|it| subject::qualified(subject::context(subject), &it)))
+    }
+
+    /// The subject of which `scope` is an alias. It is `None` also for a user who may not read the config.
+    pub async fn alias_target(&self, scope: Option<&str>) -> Result<Option<String>, AdminError> {
+        let Some(name) = scope else { return Ok(None) };
+        match self.configured_alias(name).await {
+            Err(AdminError::Kafka(KafkaError {
+                code: ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed,
+                ..
+            })) => Ok(None),
+            other => other,
+        }
+    }
+
     /// Fails if `subject` is an alias, whose deletion would delete another subject.
     pub async fn check_not_alias(&self, subject: &str) -> Result<(), AdminError> {
         let encoded = segment(subject)?;
-        let alias = match if_found(self.call("GET", &format!("/config/{encoded}"), "").await) {
-            Ok(config) => config.and_then(|it| string(&it["alias"])).filter(|it| !it.is_empty()),
+        let alias = match self.configured_alias(subject).await {
+            Ok(alias) => alias,
             // Our registry also tells a user who may not read the config.
             Err(AdminError::Kafka(error)) if error.code == ErrorCode::TopicAuthorizationFailed => {
                 if_found(
@@ -180,7 +198,6 @@ impl SchemaClient {
             Err(error) => return Err(error),
         };
         let Some(target) = alias else { return Ok(()) };
-        let target = subject::qualified(subject::context(subject), &target);
         let why = format!(
             "Subject {subject} is an alias of subject {target}. Name that subject, or remove the alias"
         );
@@ -209,6 +226,16 @@ impl SchemaClient {
         let json = self.call("GET", &(setting.path(subject)? + "?defaultToGlobal=true"), "").await?;
         string(&json[if setting == Setting::Mode { "mode" } else { "compatibilityLevel" }])
             .ok_or_else(malformed)
+    }
+
+    /// The value that applies to a new version. For an alias, that is the value of its target.
+    pub async fn governing_setting(
+        &self,
+        setting: Setting,
+        subject: Option<&str>,
+    ) -> Result<String, AdminError> {
+        let target = self.alias_target(subject).await?;
+        self.setting(setting, target.as_deref().or(subject)).await
     }
 
     pub async fn set(

@@ -136,7 +136,7 @@ async fn show(cx: &Context) -> Outcome<Reply> {
     let mut facts = Vec::from_iter(["Version", "Id", "Format"].into_iter().zip(summary(&entry)));
     facts.extend(entry.guid.as_deref().map(|guid| ("GUID", Span::code(guid))));
     for (label, setting) in [("Compatibility", Setting::Compatibility), ("Mode", Setting::Mode)] {
-        let value = client.setting(setting, Some(subject)).await;
+        let value = client.governing_setting(setting, Some(subject)).await;
         facts.push((label, value.map_or_else(|_| Span::none(), |it| Span::text(&it))));
     }
     let form = Form::filter(cx, "Show")
