@@ -137,6 +137,18 @@ def test_the_settings_of_an_alias_are_those_of_its_target(node):
     assert "alias of subject :.renamed:target" in cli(node, "schemas", "mode", "alias", "--set", "READONLY", *flags, status=1).stderr
 
 
+def test_an_alias_does_not_replace_a_referenced_version(node):
+    registry, record = Registry(node), {"sum": {"debit": 100, "credit": 0}}
+    for subject, names in (("sum", ("debit", "credit")), ("swapped-sum", ("credit", "debit"))):
+        registry.register(subject, avro_record("Sum", *({"name": it, "type": "long"} for it in names)))
+    registry.register("ledger-value", avro_record("Entry", {"name": "sum", "type": "Sum"}), references=[{"name": "Sum", "subject": "sum", "version": 1}])
+    create_topics(node, "ledger")
+    cli(node, "produce", "ledger", "--encode", stdin=record)
+    registry.call("PUT", "/config/sum", {"alias": "swapped-sum"})
+    assert registry.get("/subjects/sum/versions/latest")["subject"] == "swapped-sum"
+    assert [it["value"] for it in read(node, "ledger", "--decode")] == [record]
+
+
 def test_a_takeover_is_safe_only_if_both_registries_respond_alike(node, new_broker):
     old, flags = new_broker("cli-schemas-old", start=False), ["--schema-context", "moved", f"-Xschema.registry.url={registry_url(node)}"]
     enable_registry(old)

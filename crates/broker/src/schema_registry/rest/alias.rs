@@ -4,7 +4,7 @@ use super::RestCall;
 use super::access::{Caller, DENIED, Denial};
 use super::response::RestError;
 use crate::schema_registry::state::{
-    AliasSetter, JsonObject, RegistryError, RegistryState, qualify, split_subject,
+    AliasSetter, Deleted, JsonObject, LATEST, RegistryError, RegistryState, qualify, split_subject,
 };
 use crate::security::Principal;
 use crate::security::acl::Operation;
@@ -19,6 +19,16 @@ impl RestCall {
     /// The subject in the path, or the target of its alias.
     pub(super) fn subject(&self, state: &RegistryState) -> String {
         state.resolve_alias(&self.named_subject())
+    }
+
+    /// The subject that a request for one version reads. Clients resolve references with this request, so an alias must not replace
+    /// a referenced version: they would decode stored records with another schema.
+    pub(super) fn subject_of_version(&self, state: &RegistryState, number: i32, deleted: Deleted) -> String {
+        let (named, target) = (self.named_subject(), self.subject(state));
+        let is_referenced = named != target
+            && number != LATEST
+            && state.version(&named, number, deleted).is_ok_and(|it| state.referrers(it).next().is_some());
+        if is_referenced { named } else { target }
     }
 
     /// Fails if the client asks for the subject itself, and the subject is an alias. The caller must have a right on the target.

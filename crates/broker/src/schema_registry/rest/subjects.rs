@@ -24,7 +24,8 @@ fn requested_version(
     state: &RegistryState,
     deleted: Deleted,
 ) -> Result<Arc<SchemaVersion>, RestError> {
-    let (subject, number) = (call.subject(state), requested_number(call)?.unwrap_or(LATEST));
+    let number = requested_number(call)?.unwrap_or(LATEST);
+    let subject = call.subject_of_version(state, number, deleted);
     // This covers the other contexts too: subjects of one name belong to one topic.
     call.caller.require_read(&subject)?;
     Ok(Arc::clone(state.version_in_any_context(&subject, number, deleted)?))
