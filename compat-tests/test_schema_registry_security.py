@@ -3,6 +3,8 @@ import base64
 import contextlib
 import itertools
 import json
+import os
+import select
 import ssl
 import struct
 import subprocess
@@ -364,6 +366,40 @@ def test_a_plaintext_registry_does_not_open_a_cluster_that_has_only_sasl(new_bro
     one.start()
     login = basic("read", "read-secret")
     assert [status(Registry(one), it) for it in ({}, login, login | {"X-Forwarded-For": "127.0.0.9"})] == [401, 200, proxied]
+
+
+def test_a_backlog_of_validations_does_not_delay_another_user(new_broker):
+    def connect(user):
+        connection, login = stack.enter_context(wire.Wire(one)), f"\0{user}\0{user}-secret".encode()
+        connection.ask(wire.header(17, 1, 0) + wire.string("PLAIN"))
+        connection.ask(wire.header(36, 0, 0) + struct.pack(">i", len(login)) + login)
+        return connection
+
+    def produce(topic, schema_id, payload):
+        return wire.produce(0, topic, wire.values_batch([struct.pack(">bi", 0, schema_id) + payload]))
+
+    one = new_broker("registry-backlog", SASL, start=False)
+    # The number of threads depends on that of the CPUs.
+    one.inside = ["taskset", "-c", str(min(os.sched_getaffinity(0)))]
+    enable_registry(one)
+    one.start()
+    for topic in ("plain", "heavy"):
+        settings = ("-c", "confluent.value.schema.validation=true", "-c", "schema.validation.payload.enable=true")
+        assert ottla(one, "admin", "topics", "create", topic, *settings).returncode == 0
+    registry = Registry(one, basic("admin", "admin-secret"))
+    doubling = {f"d{n}": {"allOf": [{"$ref": f"#/$defs/d{n + 1}"}] * 2} for n in range(26)} | {"d26": {"type": "integer"}}
+    heavy = produce("heavy", registry.register("heavy-value", {"$defs": doubling, "$ref": "#/$defs/d0"}, schemaType="JSON"), b"1" + b" " * 20_000)
+    plain = produce("plain", registry.register("plain-value", '"bytes"'), wire.varint(200_000) + bytes(200_000))
+    with contextlib.ExitStack() as stack:
+        other, backlog = connect("write"), [connect("burst") for _ in range(100)]
+        until("the partition has a leader", lambda: wire.produce_answer(other.ask(plain))[0] == 0)
+        responses = select.poll()
+        for connection in backlog:
+            responses.register(connection.socket, select.POLLIN)
+            connection.send(heavy)
+        assert responses.poll(90_000)
+        assert wire.produce_answer(other.ask(plain))[0] == 0
+        assert len(responses.poll(0)) < 90
 
 
 def test_only_a_privileged_group_counts_as_an_outside_registry(new_broker):

@@ -50,7 +50,8 @@ pub(super) fn validate(
             let registry_may_lag = partition.mirrored().is_some() && is_registry_mirrored(cx);
             let (registry, partition) = (Arc::clone(registry), Arc::clone(partition));
             let records = records.cloned().unwrap_or_default();
-            let check = BatchCheck { registry, partition, rules, records, now };
+            let principal = Arc::clone(cx.connection.principal().text());
+            let check = BatchCheck { registry, partition, rules, records, now, principal };
             let batch =
                 PendingBatch { check, connection: Arc::clone(&cx.connection), client_id, registry_may_lag };
             Err(Box::pin(batch.finish(first)))

@@ -81,7 +81,7 @@ impl SchemaRegistry {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         Arc::new_cyclic(|this| SchemaRegistry {
             env: env.clone(),
-            validation: ValidationState::default(),
+            validation: ValidationState::new(workers.max(2)),
             trusted_groups: TrustedGroups::default(),
             this: Weak::clone(this),
             cache: Arc::new(SchemaCache::new(cluster.cache_bytes)),
@@ -93,7 +93,8 @@ impl SchemaRegistry {
             write_throttles: WriteThrottles::new(),
             request_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
             lookup_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
-            produce_queue: ComputeQueue::new(&env.tasks, workers.max(2)),
+            // No principal gets the last thread.
+            produce_queue: ComputeQueue::new(&env.tasks, workers.max(2) + 1),
         })
     }
 

@@ -14,6 +14,7 @@ use crate::config::schema_validation::SchemaValidation;
 use crate::replica::{MEDIUM_BYTES_MAX, Partition};
 use crate::schema_registry::SchemaRegistry;
 use crate::schema_registry::state::{RegistryError, RegistryState};
+use crate::security::lanes::Lanes;
 use crate::storage::validate::{AppendPlan, ValidateError};
 use crate::types::Ms;
 use crate::wire::batch::BatchHeader;
@@ -40,14 +41,20 @@ pub(crate) struct ValidationState {
     /// Only one background check at a time queues for a thread, so their backlog does not delay producers.
     turn: Mutex<()>,
     last_failure: parking_lot::Mutex<Option<(Instant, RegistryError)>>,
+    /// Both queues serve in order of arrival, so a principal keeps its backlog here, where it delays no other.
+    short_passes: Lanes,
+    long_passes: Lanes,
 }
 
-impl Default for ValidationState {
-    fn default() -> ValidationState {
+impl ValidationState {
+    /// A principal may run `threads` short passes at a time, and as many long ones as the queue of large batches runs.
+    pub(crate) fn new(threads: usize) -> ValidationState {
         ValidationState {
             memory: Arc::new(Semaphore::new(BACKGROUND_BYTES_MAX)),
             turn: Mutex::new(()),
             last_failure: None.into(),
+            short_passes: Lanes::new(threads),
+            long_passes: Lanes::new((threads / 4).max(1)),
         }
     }
 }
@@ -60,6 +67,8 @@ pub(crate) struct BatchCheck {
     pub(crate) rules: Arc<SchemaValidation>,
     pub(crate) records: Bytes,
     pub(crate) now: Ms,
+    /// The text of the producer's principal.
+    pub(crate) principal: Arc<str>,
 }
 
 impl BatchCheck {
@@ -156,10 +165,18 @@ impl BatchCheck {
     /// A pass that only a miss can leave incomplete. Long ones move to the queue of large batches, so that short ones do not wait for them.
     async fn thorough_pass(&self, caught_up: Option<Arc<RegistryState>>) -> Option<Pass> {
         let (check, state) = (self.clone(), caught_up.clone());
-        let medium = move || check.blocking_pass(MEDIUM_BYTES_MAX, Effort::Medium, state.as_deref());
+        let lane = self.registry.validation.short_passes.of(&self.principal).acquire_owned().await.ok()?;
+        let medium = move || {
+            let _lane = lane;
+            check.blocking_pass(MEDIUM_BYTES_MAX, Effort::Medium, state.as_deref())
+        };
         let pass = self.registry.compute_for_produce(medium).await.ok().flatten();
         match pass.filter(|pass| !pass.as_ref().is_ok_and(|it| it.1.stopped_for(Stop::Expensive))) {
-            None => self.in_decompression_queue(Effort::Full, caught_up).await,
+            None => {
+                let lane = self.registry.validation.long_passes.of(&self.principal);
+                let _lane = lane.acquire_owned().await.ok()?;
+                self.in_decompression_queue(Effort::Full, caught_up).await
+            }
             pass => pass,
         }
     }
