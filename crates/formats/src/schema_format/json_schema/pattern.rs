@@ -1,8 +1,10 @@
 //! ECMA-262 patterns on the `regex` crate, with bounds on the cost of compiling and of matching.
 
+use std::sync::OnceLock;
+
 use regex::{Regex, RegexBuilder};
 use regex_automata::dfa::onepass;
-use regex_automata::nfa::thompson::NFA;
+use regex_automata::nfa::thompson::{Compiler, NFA};
 use regex_automata::util::syntax;
 
 use super::graph::CompiledSize;
@@ -12,8 +14,8 @@ use crate::schema_format::limits::{Budget, BudgetExhausted};
 
 /// `regex` does not report the size of a program, so the first of these limits that it fits serves as its size.
 const PROGRAM_BYTES: [usize; 5] = [8 << 10, 32 << 10, 128 << 10, 512 << 10, 2 << 20];
-/// A longer pattern is too large for the last of those limits, and its syntax tree takes over a hundred times its text.
-const TEXT_BYTES_MAX: usize = 128 << 10;
+/// A syntax tree takes over a hundred times its text, so a longer pattern is compiled only when a value needs it.
+const EAGER_TEXT_BYTES_MAX: usize = 128 << 10;
 /// The compiler of `regex` recurses.
 const NESTING_MAX: u32 = 50;
 /// Well below what a payload may cost per byte, because alternatives apply several patterns to one string.
@@ -31,6 +33,11 @@ enum Matcher {
         steps_per_byte: u64,
     },
     Metered(NFA),
+    /// A long pattern can still have a small program, if its alternatives share a prefix.
+    Deferred {
+        text: String,
+        nfa: OnceLock<Option<NFA>>,
+    },
 }
 
 pub(super) struct Pattern {
@@ -71,6 +78,13 @@ impl Pattern {
                 Ok(Some(regex.is_match(text)))
             }
             Some(Matcher::Metered(nfa)) => pattern_nfa::is_match(nfa, text, budget).map(Some),
+            Some(Matcher::Deferred { text: pattern, nfa }) => {
+                let limit = PROGRAM_BYTES[PROGRAM_BYTES.len() - 1];
+                match nfa.get_or_init(|| nfa_compiler(limit).build(pattern).ok()) {
+                    Some(nfa) => pattern_nfa::is_match(nfa, text, budget).map(Some),
+                    None => Ok(None),
+                }
+            }
             None => Ok(None),
         }
     }
@@ -93,12 +107,11 @@ fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Opt
     let folded = if text.contains("(?i") { tables + text.matches('[').count() } else { 0 };
     for limit in PROGRAM_BYTES {
         size.add(limit + 64 * text.len() + (tables << 13) + (folded << 18))?;
-        if text.len() > TEXT_BYTES_MAX {
-            break;
+        if text.len() > EAGER_TEXT_BYTES_MAX {
+            // The size that its text has added exceeds that of the largest program.
+            return Ok(Some(Matcher::Deferred { text: text.to_owned(), nfa: OnceLock::new() }));
         }
-        let (syntax, config) =
-            (syntax::Config::new().nest_limit(NESTING_MAX), NFA::config().nfa_size_limit(Some(limit)));
-        let nfa = match NFA::compiler().syntax(syntax).configure(config).build(text) {
+        let nfa = match nfa_compiler(limit).build(text) {
             Ok(nfa) => nfa,
             Err(error) if error.size_limit().is_some() => continue,
             Err(_) => break,
@@ -124,6 +137,13 @@ fn build(text: &str, steps_per_byte: u64, size: &mut CompiledSize) -> Result<Opt
         }
     }
     Ok(None)
+}
+
+fn nfa_compiler(size_limit: usize) -> Compiler {
+    let mut compiler = NFA::compiler();
+    compiler.syntax(syntax::Config::new().nest_limit(NESTING_MAX));
+    compiler.configure(NFA::config().nfa_size_limit(Some(size_limit)));
+    compiler
 }
 
 fn build_one_pass(nfa: &NFA) -> Option<onepass::DFA> {

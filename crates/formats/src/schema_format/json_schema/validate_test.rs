@@ -219,6 +219,14 @@ fn alternative_patterns_accept_a_batch_of_ordinary_values() {
 }
 
 #[test]
+fn a_long_pattern_with_a_small_program_is_checked() {
+    let codes = Vec::from_iter((0..4000).map(|it| format!(r"https://schemas\.example\.org/codes/{it}")));
+    let code = schema(json!({"pattern": format!("^({})$", codes.join("|"))}));
+    assert_eq!(check(&code, json!("https://schemas.example.org/codes/3999")), "ok");
+    assert!(check(&code, json!("other")).contains("pattern"));
+}
+
+#[test]
 fn an_unchecked_pattern_rejects_nothing() {
     for pattern in [r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", r"(?<=a)b", r"(a)\1", "((a{999}){999}){999}"] {
         let unchecked = json!({"pattern": pattern});
