@@ -124,7 +124,11 @@ impl Repairer {
                     let name = item.first().and_then(|it| it.strip_prefix(['"', '\'']));
                     if name.is_none_or(|it| is_reservable(it.trim_end_matches(['"', '\'']))) {
                         self.out.push_str("reserved ");
-                        self.tokens(item);
+                        match item {
+                            // Confluent's early releases printed the exclusive end of a descriptor's range.
+                            [start, "to", "536870912"] => self.tokens(&[*start, "to", "max"]),
+                            _ => self.tokens(item),
+                        }
                         self.out.push(';');
                     }
                 }

@@ -26,6 +26,7 @@ fn declarations_that_protoc_rejects_stay_usable() {
         "M b = 2; oneof o { M c = 3; }",
         "reserved 1;",
         "reserved 'a';",
+        "reserved 9 to 536870912;",
         "reserved 2, 'b', 4 to 5; reserved '_c';",
         "oneof o {}",
         "message b {} optional b b = 2;",
