@@ -44,6 +44,12 @@ pub(super) enum Loss {
         is_descriptor: bool,
         is_normalized: bool,
     },
+    /// Up to 7.0.0, a descriptor kept only its types and a few options, and a proto3 `optional` field became a oneof.
+    /// `extends_ranges` takes the exclusive end of a reserved range as inclusive.
+    EarlyConfluent {
+        extends_ranges: bool,
+        keeps_deprecated: bool,
+    },
     /// A descriptor keeps little more than its types and fields. `keeps_encoding` excepts defaults and `packed` from the loss.
     Karapace {
         keeps_encoding: bool,
@@ -60,6 +66,9 @@ const UNKNOWN_TO_CONFLUENT: [&str; 6] = [
     "weak",
 ];
 
+const KNOWN_TO_EARLY_CONFLUENT: [&str; 6] =
+    ["allow_alias", "java_multiple_files", "java_outer_classname", "java_package", "map_entry", "packed"];
+
 /// The kind of declaration that has an option.
 #[derive(Clone, Copy, PartialEq)]
 enum Owner {
@@ -75,11 +84,14 @@ impl Loss {
         let name = first.name_part.trim_start_matches('.');
         match self {
             Loss::None | Loss::Confluent { is_descriptor: false, .. } => true,
-            Loss::Confluent { .. } if owner == Owner::Oneof => false,
-            Loss::Confluent { .. } if first.is_extension => {
+            Loss::Confluent { .. } | Loss::EarlyConfluent { .. } if owner == Owner::Oneof => false,
+            Loss::Confluent { .. } | Loss::EarlyConfluent { .. } if first.is_extension => {
                 name.starts_with("confluent.") && literal::option_value(option) != "{}"
             }
             Loss::Confluent { .. } => !UNKNOWN_TO_CONFLUENT.contains(&name),
+            Loss::EarlyConfluent { keeps_deprecated, .. } => {
+                KNOWN_TO_EARLY_CONFLUENT.contains(&name) || (keeps_deprecated && name == "deprecated")
+            }
             Loss::Karapace { .. } if first.is_extension => false,
             Loss::Karapace { keeps_encoding } => match owner {
                 Owner::File => true,
@@ -91,6 +103,18 @@ impl Loss {
 
     fn is_karapace(self) -> bool {
         matches!(self, Loss::Karapace { .. })
+    }
+
+    /// Whether services, extensions, their ranges and the reservations of enums are lost.
+    fn keeps_only_types(self) -> bool {
+        matches!(self, Loss::EarlyConfluent { .. } | Loss::Karapace { .. })
+    }
+
+    fn oneof_index(self, field: &FieldDescriptorProto) -> Option<usize> {
+        match self {
+            Loss::EarlyConfluent { .. } => field.oneof_index.map(|it| it as usize),
+            _ => oneof_index(field),
+        }
     }
 
     fn is_rounded(self) -> bool {
@@ -109,7 +133,7 @@ pub(super) fn key(file: &FileDescriptorProto, rules: Rules) -> String {
     writer.options(Owner::File, options!(file));
     writer.imports(file);
     writer.scope(file.package(), &file.message_type, [&[], &file.extension], &[], &file.enum_type);
-    for service in file.service.iter().filter(|_| !rules.loss.is_karapace()) {
+    for service in file.service.iter().filter(|_| !rules.loss.keeps_only_types()) {
         _ = write!(writer.out, "\nservice {}", service.name());
         writer.options(Owner::Other, options!(service));
         for it in &service.method {
@@ -152,7 +176,9 @@ impl Writer {
         match self.rules.loss {
             Loss::None => {}
             Loss::Confluent { .. } => imports.retain(|it| it.0 != "weak "),
-            Loss::Karapace { .. } => imports.iter_mut().filter(|it| it.0 == "weak ").for_each(|it| it.0 = ""),
+            Loss::EarlyConfluent { .. } | Loss::Karapace { .. } => {
+                imports.iter_mut().filter(|it| it.0 == "weak ").for_each(|it| it.0 = "");
+            }
         }
         if self.is_as_written() {
             imports.sort_by_key(|it| it.0);
@@ -181,10 +207,12 @@ impl Writer {
     fn message(&mut self, parent: &str, message: &DescriptorProto) {
         _ = write!(self.out, "\nmessage {}", message.name());
         self.options(Owner::Other, options!(message));
-        let ranges = message.reserved_range.iter().map(|it| (it.start(), it.end().saturating_sub(1)));
+        let past_end =
+            i32::from(!matches!(self.rules.loss, Loss::EarlyConfluent { extends_ranges: true, .. }));
+        let ranges = message.reserved_range.iter().map(|it| (it.start(), it.end().saturating_sub(past_end)));
         self.reserved(ranges, &message.reserved_name);
         let mut ranges: Vec<_> =
-            message.extension_range.iter().filter(|_| !self.rules.loss.is_karapace()).collect();
+            message.extension_range.iter().filter(|_| !self.rules.loss.keeps_only_types()).collect();
         ranges.sort_by_key(|it| it.start());
         for it in ranges {
             _ = write!(self.out, "\nextensions {} {}", it.start(), it.end().min(FIELD_NUMBER_MAX + 1));
@@ -221,10 +249,10 @@ impl Writer {
         let bodies: BTreeMap<_, _> =
             messages.iter().map(|it| it.name()).zip(0..).filter(is_inlined).collect();
         let mut is_message = vec![true; messages.len()];
-        let mut extensions: Vec<_> = declared[1].iter().filter(|_| !loss.is_karapace()).collect();
+        let mut extensions: Vec<_> = declared[1].iter().filter(|_| !loss.keeps_only_types()).collect();
         extensions.sort_by_key(|it| (it.extendee(), it.number()));
         for field in self.arrange(declared[0]).into_iter().chain(extensions) {
-            let oneof = oneof_index(field).and_then(|it| oneofs.get(it)).unwrap_or(&"");
+            let oneof = loss.oneof_index(field).and_then(|it| oneofs.get(it)).unwrap_or(&"");
             self.field(field, oneof);
             // A second field of the same type is written with the type's name, so that no body is written twice.
             let body = bodies.get(local_type(name, field)).copied().filter(|&it| is_message[it]);
@@ -278,11 +306,11 @@ impl Writer {
             |it: &FieldDescriptorProto| it.r#type() == Type::Group && self.rules.loss.keeps_groups();
 
         let mut ranks = BTreeMap::new();
-        for oneof in fields.iter().filter_map(|it| oneof_index(it)) {
+        for oneof in fields.iter().filter_map(|it| self.rules.loss.oneof_index(it)) {
             let next = ranks.len() + 1;
             ranks.entry(oneof).or_insert(next);
         }
-        fields.sort_by_key(|it| match oneof_index(it) {
+        fields.sort_by_key(|it| match self.rules.loss.oneof_index(it) {
             Some(oneof) => (ranks[&oneof], is_group(it)),
             None => (if is_group(it) { usize::MAX } else { 0 }, false),
         });
@@ -291,7 +319,8 @@ impl Writer {
 
     /// Writes all but the type.
     fn field(&mut self, field: &FieldDescriptorProto, oneof: &str) {
-        let label = if field.proto3_optional() { "present" } else { field.label().as_str_name() };
+        let label =
+            if field.proto3_optional() && oneof.is_empty() { "present" } else { field.label().as_str_name() };
         _ = write!(
             self.out,
             "\n{label} {} {} ({oneof}) ({})",
@@ -317,7 +346,7 @@ impl Writer {
     fn enumeration(&mut self, item: &EnumDescriptorProto) {
         _ = write!(self.out, "\nenum {}", item.name());
         self.options(Owner::Other, options!(item));
-        if !self.rules.loss.is_karapace() {
+        if !self.rules.loss.keeps_only_types() {
             self.reserved(item.reserved_range.iter().map(|it| (it.start(), it.end())), &item.reserved_name);
         }
         let mut values: Vec<_> = item.value.iter().collect();

@@ -84,6 +84,11 @@ fn plan(schema: &ProtobufSchema, search: Search) -> Vec<(KeyLevel, Recipe, Optio
     if is_descriptor {
         let loss = Loss::Karapace { keeps_encoding: !search.is_lookup };
         add(KeyLevel::Normalized, Rules { loss, ..normalized }, foreign);
+        // These are the releases up to 6.2.0, the last patches of 6.2, and 7.0.0.
+        for (extends_ranges, keeps_deprecated) in [(true, false), (false, false), (true, true)] {
+            let loss = Loss::EarlyConfluent { extends_ranges, keeps_deprecated };
+            add(KeyLevel::Normalized, Rules { loss, ..normalized }, foreign);
+        }
     }
     if index::has_counted_entries(&schema.file.message_type, [&[], &schema.file.extension])
         && !normalized.is_folded

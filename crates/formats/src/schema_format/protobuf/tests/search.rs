@@ -192,6 +192,30 @@ fn what_karapace_printed_from_a_descriptor_is_found_and_compatible() {
 }
 
 #[test]
+fn what_early_confluent_releases_printed_from_a_descriptor_is_found() {
+    let request = serialized(&file(
+        "option go_package = 'g'; option java_package = 'j'; enum E { A = 0; reserved 3; }
+        message M { reserved 2, 9 to max; optional E e = 1 [deprecated = true]; map<bool, M> m = 4; }
+        service S { rpc R (M) returns (M); }",
+    ));
+    let stored = |reserved: &str, field: &str| {
+        file(&format!(
+            "option java_package = 'j'; message M {{ reserved {reserved}; repeated .acme.shop.M.MEntry m = 4;
+            oneof _e {{ {field}; }}
+            message MEntry {{ option map_entry = true; bool key = 1; .acme.shop.M value = 2; }} }} enum E {{ A = 0; }}"
+        ))
+    };
+    for text in [
+        stored("2 to 3, 9 to 536870912", ".acme.shop.E e = 1"),
+        stored("2, 9 to max", ".acme.shop.E e = 1"),
+        stored("2 to 3, 9 to 536870912", ".acme.shop.E e = 1 [deprecated = true]"),
+    ] {
+        assert!(finds(&request, &text, Foreign, REGISTER) && !finds(&request, &text, Own, LOOKUP), "{text}");
+    }
+    assert!(!finds(&request, &stored("2, 9 to max", "int32 e = 1"), Foreign, LOOKUP));
+}
+
+#[test]
 fn a_text_that_lost_its_entries_is_found_only_by_a_look_up() {
     let earlier = "syntax = \"proto3\";\n\nmessage M {\n  map<bool, bool> m = 1;\n\n  message N {}\n}\n";
     let (text, descriptor) = (schema(earlier), compiled(earlier));
