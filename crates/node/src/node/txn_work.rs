@@ -352,9 +352,17 @@ impl MarkerChannels {
         if queue.send(QueuedMarker { marker, answer }).await.is_ok()
             && let Ok(answered) = answered.await
         {
+            let peers = self.broker.txn_verifier.rejecting_peers();
             match &*answered {
-                Ok(response) => return outcome(response, producer, partitions),
+                Ok(response) => {
+                    let errors = outcome(response, producer, partitions);
+                    for (_, _, error) in &errors {
+                        peers.on_error_code(node, *error);
+                    }
+                    return errors;
+                }
                 Err(why) => {
+                    peers.on_call_error(node, why);
                     tracing::debug!("WriteTxnMarkers request to broker {node} failed: {why}. Retrying")
                 }
             }

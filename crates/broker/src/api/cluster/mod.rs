@@ -19,6 +19,7 @@ mod fetch_snapshot;
 mod hanging_transactions;
 mod health_trial;
 pub mod node_report;
+pub mod peer_access;
 mod raft;
 mod raft_voters;
 mod remove_raft_voter;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 
-use super::{client_defaults, controller_report, hanging_transactions, health_trial};
+use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::stats::RequestStats;
@@ -65,8 +65,15 @@ async fn conditions_for(
     stats: Option<&RequestStats>,
     user: Option<&RequestContext>,
 ) -> Conditions {
-    let ((mut conditions, mut idle), mirrors) =
-        join(broker.replicas.check_conditions(broker.image()), mirror_report(broker)).await;
+    let ((mut conditions, mut idle), mirrors, peers) = join3(
+        broker.replicas.check_conditions(broker.image()),
+        mirror_report(broker),
+        Box::pin(peer_access::check(broker)),
+    )
+    .await;
+    for (code, detail) in peers {
+        conditions.add(code, &detail);
+    }
     match mirrors {
         Some(mut report) => {
             if let Some(cx) = user {

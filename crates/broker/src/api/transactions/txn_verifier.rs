@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::add_partitions;
 use crate::api::Broker;
+use crate::api::cluster::peer_access::RejectingPeers;
 use crate::client::{CallError, ToBrokers};
 use crate::coordinator::routing::{TRANSACTION_STATE, partition_of};
 use crate::env::Tasks;
@@ -122,6 +123,7 @@ struct Shared {
     /// How the coordinator of this node is asked, where that needs no network.
     ask_here: Mutex<Option<AskCoordinator>>,
     queues: Mutex<BTreeMap<NodeId, Queue>>,
+    rejecting_peers: RejectingPeers,
 }
 
 /// What waits for one coordinator, and by which lanes something is under way to it.
@@ -160,7 +162,15 @@ impl TxnVerifier {
         ask: AskCoordinator,
     ) -> TxnVerifier {
         let (ask_here, queues) = (Mutex::default(), Mutex::default());
-        TxnVerifier { shared: Arc::new(Shared { node_id, image, tasks, ask, ask_here, queues }) }
+        let rejecting_peers = RejectingPeers::default();
+        let shared = Shared { node_id, image, tasks, ask, ask_here, queues, rejecting_peers };
+        TxnVerifier { shared: Arc::new(shared) }
+    }
+
+    /// The brokers that have rejected this broker's verifications or markers, for the health check.
+    #[doc(hidden)]
+    pub fn rejecting_peers(&self) -> &RejectingPeers {
+        &self.shared.rejecting_peers
     }
 
     /// From now on the coordinator of this node is asked by `ask`.
@@ -227,8 +237,13 @@ impl Shared {
             let here = if coordinator == self.node_id { self.ask_here.lock().clone() } else { None };
             let ask = here.unwrap_or_else(|| Arc::clone(&self.ask));
             match ask(coordinator, LANES[lane], request).await {
-                Ok(response) => answer(asked, &response),
+                Ok(response) => {
+                    let code = ErrorCode::from_answer(response.error_code);
+                    self.rejecting_peers.on_error_code(coordinator, code);
+                    answer(asked, &response);
+                }
                 Err(why) => {
+                    self.rejecting_peers.on_call_error(coordinator, &why.to_string());
                     tracing::debug!("AddPartitionsToTxn request to coordinator {coordinator} failed: {why}");
                     asked.into_values().for_each(|asked| asked.answer_all(ErrorCode::NetworkException));
                 }

@@ -1,0 +1,68 @@
+"""Health and `explain` in a cluster where a broker's login, listeners or certificates are wrong."""
+import contextlib
+import json
+
+import pytest
+from confluent_kafka import KafkaException, Producer
+
+from rig.identities import CertificateAuthority
+from rig.runbook import reconfigure
+from rig.wait import until
+from test_exit_notices import JAAS, PASSWORD, run_as, secured_cluster
+
+pytestmark = pytest.mark.ottla_only("the health check is ottla's")
+
+LOGINS = {
+    "CLUSTER_AUTHORIZATION_FAILED": JAAS.replace('username="node"', 'username="alice"'),
+    "Authentication failed": JAAS.replace(f'password="{PASSWORD}"', 'password="outdated"'),
+}
+
+
+class RejectedBroker:
+    """Broker 1 rejects broker 2. No partition has a follower, so only transactions fail."""
+
+    def __init__(self, ends, directory, error, leader, coordinator):
+        self.ca = CertificateAuthority(directory, "ca")
+        cluster = ends(secured_cluster(self.ca))
+        self.node = cluster.node(1)
+        reconfigure(cluster.node(2), {"listener.name.plaintext.plain.sasl.jaas.config": LOGINS[error]})
+        cluster.start()
+        for topic, broker in (("orders", leader), ("__transaction_state", coordinator), ("__consumer_offsets", 1)):
+            self.run(f"topics create {topic} --replica-assignment {broker}", status=0)
+
+    def run(self, command, status=None):
+        return run_as("node", self.node, self.ca, command, status)
+
+    def findings(self, command):
+        report = json.loads(self.run(f"{command} --json").splitlines()[0])
+        return {it["code"]: it for it in report.get("findings", [])}
+
+    def evidence(self, code):
+        return " ".join(self.findings("cluster health").get(code, {}).get("evidence", []))
+
+    @contextlib.contextmanager
+    def transaction(self):
+        """Writes one record. The producer keeps retrying until the block ends."""
+        producer = Producer({"bootstrap.servers": self.node.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": str(self.ca.certificate),
+                             "sasl.mechanism": "PLAIN", "sasl.username": "node", "sasl.password": PASSWORD, "transactional.id": "pay", "log_level": 0})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.produce("orders", b"record", partition=0)
+        yield producer
+        with contextlib.suppress(KafkaException):
+            producer.purge()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("error", LOGINS)
+@pytest.mark.parametrize("rejected", ["verification", "marker"])
+def test_a_broker_that_another_rejects_is_a_problem(ends, tmp_path, error, rejected):
+    site = RejectedBroker(ends, tmp_path, error, *((2, 1) if rejected == "verification" else (1, 2)))
+    with site.transaction() as producer:
+        if rejected == "marker":
+            producer.commit_transaction(60)
+        expected = "broker 2: Its requests for transactions to broker 1 fail"
+        until("health names the rejection", lambda: expected in (found := site.evidence("TRIAL_FAILED")) and error in found)
+    if error == "CLUSTER_AUTHORIZATION_FAILED":
+        site.run("acls add --allow-principal User:alice --cluster --operation ClusterAction", status=0)
+        until("the cluster is healthy", lambda: json.loads(site.run("cluster health --json").splitlines()[0]).get("status") == "healthy")
