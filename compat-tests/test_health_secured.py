@@ -66,3 +66,17 @@ def test_a_broker_that_another_rejects_is_a_problem(ends, tmp_path, error, rejec
     if error == "CLUSTER_AUTHORIZATION_FAILED":
         site.run("acls add --allow-principal User:alice --cluster --operation ClusterAction", status=0)
         until("the cluster is healthy", lambda: json.loads(site.run("cluster health --json").splitlines()[0]).get("status") == "healthy")
+
+
+@pytest.mark.long
+def test_a_partition_that_waits_for_a_marker_is_not_healthy(ends, tmp_path):
+    site = RejectedBroker(ends, tmp_path, "CLUSTER_AUTHORIZATION_FAILED", leader=1, coordinator=2)
+    with site.transaction() as producer:
+        producer.commit_transaction(60)
+
+    def is_reported():
+        found = site.findings("explain partition orders-0")
+        transaction = found.get("OPEN_TRANSACTION", {})
+        return "HEALTHY" not in found and transaction.get("severity") == "warning" and "ClusterAction" in transaction["next_step"]
+
+    until("explain warns of the transaction", is_reported)

@@ -15,6 +15,8 @@ use crate::types::{ErrorCode, Ms};
 const SHOWN_MAX: usize = 3;
 /// A transaction that is open for less than the default `transaction.timeout.ms` is ordinary.
 const ORDINARY_MS: Ms = 60_000;
+/// A transaction that is ending, and whose last record is this old, may be waiting for a marker that cannot be written.
+const MARKER_DUE_MS: Ms = 5_000;
 const STATE_TOPIC: &str = "__transaction_state";
 
 /// What the coordinators say about an open transaction.
@@ -133,19 +135,24 @@ fn finding(
                 duration(age),
                 duration(timeout)
             ));
-            let next_step = if transaction.state == "Ongoing" {
+            let is_ongoing = transaction.state == "Ongoing";
+            let awaits_marker = !is_ongoing && now.saturating_sub(producer.last_timestamp) >= MARKER_DUE_MS;
+            let next_step = if is_ongoing {
                 format!(
                     "Wait until the producer ends it, or the coordinator aborts it in {}. To abort it now, run `ottla txn abort {}`.",
                     duration((timeout - age).max(0)),
                     last_argument(id)
                 )
             } else {
-                "The coordinator is writing its markers. If that lasts, run `ottla cluster health`."
-                    .to_owned()
+                format!(
+                    "The coordinator is writing its markers. If that lasts, check that broker {} can connect and log in to the leader \
+                     on the inter-broker listener, and has ClusterAction on the cluster.",
+                    transaction.coordinator
+                )
             };
             (
                 "OPEN_TRANSACTION",
-                if age < ORDINARY_MS { Severity::Info } else { Severity::Warning },
+                if age < ORDINARY_MS && !awaits_marker { Severity::Info } else { Severity::Warning },
                 format!(
                     "Transactional id {id} (producer id {producer_id}) has an open transaction: {effect}."
                 ),
