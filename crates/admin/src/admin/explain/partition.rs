@@ -17,7 +17,7 @@ use crate::admin::configs::ConfigKind;
 use crate::admin::leaders::missing_partition;
 use crate::admin::partition_states::node_ids;
 use crate::admin::{AdminClient, AdminError, Target, cluster, topics};
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::{ErrorCode, NodeId, PartitionIndex};
 
 const THROTTLE_RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -113,6 +113,7 @@ async fn gather(
         topic: topic.to_owned(),
         index,
         leader,
+        lacks_listener: found.error_code == ErrorCode::ListenerNotFound.code(),
         isr: node_ids(&found.isr_nodes),
         replicas: replicas.collect(),
         mirror,

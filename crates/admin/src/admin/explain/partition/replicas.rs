@@ -21,6 +21,8 @@ pub(super) struct PartitionFacts {
     pub(super) mirror: String,
     pub(super) index: PartitionIndex,
     pub(super) leader: Option<NodeId>,
+    /// Metadata hides the leader, because it does not advertise the client's listener.
+    pub(super) lacks_listener: bool,
     pub(super) replicas: Vec<Replica>,
     pub(super) isr: Vec<NodeId>,
     pub(super) elr: Vec<NodeId>,
@@ -193,6 +195,9 @@ impl PartitionFacts {
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
+        if self.lacks_listener {
+            return vec![self.missing_listener()];
+        }
         let mut findings =
             Vec::from_iter(if self.leader.is_some() { self.isr_finding() } else { Some(self.no_leader()) });
         let is_unavailable = self.leader.is_none() || self.is_under_min_isr();
@@ -210,6 +215,19 @@ impl PartitionFacts {
     /// The replicas that the controller elects without an unclean election, as soon as one is usable.
     fn candidates(&self) -> &[NodeId] {
         [&self.isr, &self.elr].into_iter().find(|set| !set.is_empty()).unwrap_or(&self.last_known_elr)
+    }
+
+    fn missing_listener(&self) -> Finding {
+        Finding::new(
+            "LEADER_UNREACHABLE",
+            Severity::Problem,
+            format!(
+                "{} has a leader, but it does not advertise the listener that this client uses.",
+                self.name()
+            ),
+            vec![format!("Metadata returns LISTENER_NOT_FOUND. The ISR is {}", id_list(&self.isr))],
+            "Add that listener to listeners and advertised.listeners on each of these brokers that lacks it.",
+        )
     }
 
     fn no_leader(&self) -> Finding {

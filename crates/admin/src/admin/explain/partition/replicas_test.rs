@@ -147,3 +147,11 @@ fn a_leader_that_has_not_taken_its_role_is_the_cause() {
     assert!(!facts.findings()[0].cause.contains("still work"));
     assert_eq!(facts.findings()[1].severity, Severity::Problem);
 }
+
+#[test]
+fn a_leader_without_the_listener_is_not_called_offline() {
+    let mut facts = PartitionFacts { leader: None, lacks_listener: true, ..facts(&[1, 2, 3], 10) };
+    facts.replicas[0] = Replica::new(1, false, None);
+    assert_eq!(codes(&facts), ["LEADER_UNREACHABLE"]);
+    assert!(facts.findings()[0].next_step.contains("advertised.listeners"));
+}
