@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::health::sample_quorum_within;
 use super::{Monitor, NodeState};
@@ -20,9 +20,28 @@ use crate::types::{NodeId, Offset};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+/// The least time between the starts of two diagnoses. Each one opens connections to every broker.
+const START_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The last diagnosis and when it ended. It is locked while the next one runs.
-pub(super) type LastDiagnosis = tokio::sync::Mutex<Option<(Instant, Arc<Diagnosis>)>>;
+/// It is locked while the next diagnosis runs.
+pub(super) type LastDiagnosis = tokio::sync::Mutex<DiagnosisHistory>;
+
+#[derive(Default)]
+pub(super) struct DiagnosisHistory {
+    /// A diagnosis counts even if its caller has disconnected, because the brokers still serve its requests.
+    started_at: Option<Instant>,
+    /// The last diagnosis that finished, and when it ended.
+    finished: Option<(Instant, Arc<Diagnosis>)>,
+}
+
+impl DiagnosisHistory {
+    async fn wait_to_start(&mut self) {
+        if let Some(at) = self.started_at {
+            sleep_until(at + START_INTERVAL).await;
+        }
+        self.started_at = Some(Instant::now());
+    }
+}
 
 impl Monitor {
     /// Concurrent callers share one diagnosis, which bounds both their wait and the load on the brokers.
@@ -41,17 +60,18 @@ impl Monitor {
         };
         let called_at = Instant::now();
         let mut last = self.diagnosis.lock().await;
-        if let Some((ended_at, diagnosis)) = &*last
+        if let Some((ended_at, diagnosis)) = &last.finished
             && *ended_at > called_at
         {
             return Arc::clone(diagnosis);
         }
+        last.wait_to_start().await;
         let mut diagnosis = Box::pin(diagnose(broker, self)).await;
         if let Some(trial) = self.trial.get() {
             Box::pin(trial.run(&mut diagnosis)).await;
         }
         let diagnosis = Arc::new(diagnosis);
-        *last = Some((Instant::now(), Arc::clone(&diagnosis)));
+        last.finished = Some((Instant::now(), Arc::clone(&diagnosis)));
         diagnosis
     }
 }
@@ -173,5 +193,21 @@ pub async fn log_changes(broker: &Broker) {
             logged = Some((codes, Instant::now()));
         }
         was_unhealthy = is_unhealthy;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn diagnoses_that_never_finish_are_paced_too() {
+        let (mut history, began) = (DiagnosisHistory::default(), Instant::now());
+        history.wait_to_start().await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        for _ in 0..10 {
+            history.wait_to_start().await;
+        }
+        assert!(began.elapsed() >= START_INTERVAL * 10);
     }
 }
