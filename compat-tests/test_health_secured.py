@@ -5,7 +5,10 @@ import json
 import pytest
 from confluent_kafka import KafkaException, Producer
 
+from rig.broker import free_port
+from rig.cluster import Cluster
 from rig.identities import CertificateAuthority
+from rig.prometheus import enable_http, node_get
 from rig.runbook import reconfigure
 from rig.wait import until
 from test_exit_notices import JAAS, PASSWORD, run_as, secured_cluster
@@ -80,3 +83,19 @@ def test_a_partition_that_waits_for_a_marker_is_not_healthy(ends, tmp_path):
         return "HEALTHY" not in found and transaction.get("severity") == "warning" and "ClusterAction" in transaction["next_step"]
 
     until("explain warns of the transaction", is_reported)
+
+
+def test_the_route_is_unknown_while_a_broker_lacks_a_listener(ends):
+    cluster = ends(Cluster("missing-listener", nodes=2, controllers=1))
+    first = cluster.node(1)
+    listener = f",OUTSIDE://127.0.0.1:{free_port()}"
+    first.properties |= {key: first.properties[key] + listener for key in ("listeners", "advertised.listeners")}
+    first.properties["listener.security.protocol.map"] += ",OUTSIDE:PLAINTEXT"
+    enable_http(first)
+    cluster.start()
+
+    def is_reported():
+        response = node_get(first, "/health/cluster")
+        return response.json()["status"] == "unknown" and b"broker 2: it lacks listener OUTSIDE" in response.body
+
+    until("the route names the listener", is_reported)

@@ -2,6 +2,7 @@
 //!
 //! The node has credentials only for the inter-broker listener. Of the other listeners it checks the advertised addresses.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -60,6 +61,26 @@ impl NodeTrial {
             async { if checks_addresses { self.check_client_addresses().await } else { Vec::new() } };
         let ((), findings) = join(trial(&client, diagnosis), addresses).await;
         findings.into_iter().for_each(|(code, item)| diagnosis.add(code, item));
+        self.add_missing_listeners(diagnosis);
+    }
+
+    /// Clients cannot reach a broker that lacks their listener. That proves no outage, because the listener may be unused.
+    fn add_missing_listeners(&self, diagnosis: &mut Diagnosis) {
+        let (image, mut listeners) = (self.broker.image(), BTreeSet::<Arc<str>>::new());
+        for broker in image.brokers().unfenced() {
+            listeners.extend(broker.endpoints.iter().map(|it| Arc::clone(&it.listener)));
+        }
+        for broker in image.brokers().unfenced() {
+            for listener in &listeners {
+                if broker.endpoint(listener).is_none() {
+                    let id = broker.id;
+                    let why = format!(
+                        "broker {id}: it lacks listener {listener}, which other brokers have, so clients of that listener cannot reach it"
+                    );
+                    diagnosis.add(Code::TrialSkipped, why);
+                }
+            }
+        }
     }
 
     /// A container may advertise an address that works only outside it. Returns the local address to use instead, and the reason.
