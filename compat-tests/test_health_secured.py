@@ -99,3 +99,22 @@ def test_the_route_is_unknown_while_a_broker_lacks_a_listener(ends):
         return response.json()["status"] == "unknown" and b"broker 2: it lacks listener OUTSIDE" in response.body
 
     until("the route names the listener", is_reported)
+
+
+def test_the_route_is_unknown_while_a_listener_has_an_expired_ca(new_broker, tmp_path):
+    intermediate = CertificateAuthority(tmp_path, "intermediate")
+    intermediate.expire_under(CertificateAuthority(tmp_path, "root"))
+    key_store = intermediate.issue("node.pem", "node", "IP:127.0.0.1")
+    key_store.write_bytes(key_store.read_bytes() + intermediate.certificate.read_bytes())
+    node = new_broker("expired-ca", {"ssl.keystore.type": "PEM", "ssl.keystore.location": key_store}, start=False)
+    listener = f",SSL://127.0.0.1:{free_port()}"
+    node.properties |= {key: node.properties[key] + listener for key in ("listeners", "advertised.listeners")}
+    node.properties["listener.security.protocol.map"] += ",SSL:SSL"
+    enable_http(node)
+    node.start()
+
+    def is_reported():
+        response = node_get(node, "/health/cluster")
+        return response.json()["status"] == "unknown" and b"whether clients accept" in response.body
+
+    until("the route doubts the listener", is_reported)

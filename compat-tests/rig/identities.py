@@ -43,6 +43,13 @@ class CertificateAuthority:
         _openssl(directory, "req", "-x509", *NEW_KEY, "-keyout", f"{name}.key", "-out", f"{name}.crt", "-subj", f"/CN={name}",
                  "-addext", "keyUsage=critical,keyCertSign")
 
+    def expire_under(self, root: "CertificateAuthority") -> None:
+        """Replaces this CA's certificate with an expired one that `root` has issued."""
+        _openssl(self.directory, "req", "-new", "-key", f"{self.name}.key", "-subj", f"/CN={self.name}", "-out", f"{self.name}.csr",
+                 "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign")
+        _openssl(self.directory, "ca", "-batch", "-notext", "-config", f"{root.name}.cnf", "-in", f"{self.name}.csr",
+                 "-startdate", "20200101000000Z", "-enddate", "20210101000000Z", "-out", f"{self.name}.crt")
+
     def issue(self, file: str, common_name: str, alternative_name: str, expired: bool = False) -> Path:
         """Returns a PEM file with a new key and its certificate."""
         request = _openssl(self.directory, "req", "-new", *NEW_KEY, "-keyout", file, "-subj", f"/CN={common_name}",

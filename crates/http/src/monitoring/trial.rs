@@ -62,6 +62,7 @@ impl NodeTrial {
         let ((), findings) = join(trial(&client, diagnosis), addresses).await;
         findings.into_iter().for_each(|(code, item)| diagnosis.add(code, item));
         self.add_missing_listeners(diagnosis);
+        add_expired_certificates(diagnosis);
     }
 
     /// Clients cannot reach a broker that lacks their listener. That proves no outage, because the listener may be unused.
@@ -197,6 +198,14 @@ impl Dialer for NodeTrial {
             self.dial_broker(id.ok_or_else(|| AdminError::Unreachable("no broker is online".to_owned()))?)
                 .await
         })
+    }
+}
+
+/// Most clients reject a chain with an expired CA, and the node makes no TLS handshake on their listeners.
+fn add_expired_certificates(diagnosis: &mut Diagnosis) {
+    let items = diagnosis.items.get(&Code::CertificateExpiring).cloned().unwrap_or_default();
+    for item in items.iter().filter(|it| it.contains(" expired on ")) {
+        diagnosis.add(Code::TrialSkipped, format!("{item}, and whether clients accept it is unknown"));
     }
 }
 
