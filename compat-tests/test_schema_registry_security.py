@@ -8,6 +8,7 @@ import select
 import ssl
 import struct
 import subprocess
+import timeit
 
 import pytest
 from confluent_kafka.admin import (
@@ -387,19 +388,23 @@ def test_a_backlog_of_validations_does_not_delay_another_user(new_broker):
         settings = ("-c", "confluent.value.schema.validation=true", "-c", "schema.validation.payload.enable=true")
         assert ottla(one, "admin", "topics", "create", topic, *settings).returncode == 0
     registry = Registry(one, basic("admin", "admin-secret"))
-    doubling = {f"d{n}": {"allOf": [{"$ref": f"#/$defs/d{n + 1}"}] * 2} for n in range(26)} | {"d26": {"type": "integer"}}
-    heavy = produce("heavy", registry.register("heavy-value", {"$defs": doubling, "$ref": "#/$defs/d0"}, schemaType="JSON"), b"1" + b" " * 20_000)
+    doubling = {f"d{n}": {"allOf": [{"$ref": f"#/$defs/d{n + 1}"}] * 2} for n in range(17)} | {"d17": {"type": "integer"}}
+    heavy = produce("heavy", registry.register("heavy-value", {"$defs": doubling, "$ref": "#/$defs/d0"}, schemaType="JSON"), b"1")
     plain = produce("plain", registry.register("plain-value", '"bytes"'), wire.varint(200_000) + bytes(200_000))
     with contextlib.ExitStack() as stack:
-        other, backlog = connect("write"), [connect("burst") for _ in range(100)]
+        other = connect("write")
         until("the partition has a leader", lambda: wire.produce_answer(other.ask(plain))[0] == 0)
-        responses = select.poll()
+        until("the batch is checked", lambda: wire.produce_answer(other.ask(heavy))[0] == 0)
+        # About 5 s of work, because a job leaves the queue after 10 s.
+        seconds = min(timeit.repeat(lambda: other.ask(heavy), repeat=3, number=1))
+        backlog, responses = [connect("burst") for _ in range(min(max(int(5 / seconds), 18), 200))], select.poll()
         for connection in backlog:
             responses.register(connection.socket, select.POLLIN)
             connection.send(heavy)
         assert responses.poll(90_000)
         assert wire.produce_answer(other.ask(plain))[0] == 0
-        assert len(responses.poll(0)) < 90
+        # In order of arrival, nearly all would have their response by now.
+        assert len(responses.poll(0)) < 0.75 * len(backlog)
 
 
 def test_only_a_privileged_group_counts_as_an_outside_registry(new_broker):
