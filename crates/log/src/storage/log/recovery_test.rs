@@ -845,6 +845,37 @@ fn closed_segments_are_found_on_a_full_disk_without_their_indexes() {
 }
 
 #[test]
+fn a_log_without_indexes_can_lead_on_a_full_disk() {
+    let disk = SimDisk::new();
+    let (manager, mut log) = log_on(&disk, small());
+    fill(&mut log, 100);
+    let (end, segments) = (log.log_end_offset(), bases(&log));
+    log.close(true).unwrap();
+    drop(manager);
+    for (base, suffix) in segments.iter().flat_map(|base| [(base, "index"), (base, "timeindex")]) {
+        disk.remove_file(Path::new(&format!("/data/t-0/{base:020}.{suffix}"))).unwrap();
+    }
+    disk.set_capacity(Some(disk.used()));
+    disk.set_room_for_files(false);
+
+    let (manager, mut log) = log_on(&disk, small());
+    log.begin_epoch(1000).unwrap();
+    let interval = log.config().index_interval_bytes;
+    let (files, segments) = log.segments_mut();
+    for segment in segments.iter_mut() {
+        assert!(segment.max_timestamp(files, interval).unwrap().offset >= segment.base);
+    }
+    assert_contiguous(&read_all(&mut log, 0, 500), 0, end);
+    assert_nothing_unfinished(&disk);
+
+    disk.set_capacity(None);
+    disk.set_room_for_files(true);
+    log.close(true).unwrap();
+    drop(manager);
+    assert_contiguous(&read_all(&mut log_on(&disk, small()).1, 0, 500), 0, end);
+}
+
+#[test]
 fn a_roll_that_fails_leaves_no_segment_in_the_way() {
     for call in 0..12 {
         let disk = SimDisk::new();

@@ -205,7 +205,16 @@ impl Segment {
     pub(super) fn rebuild_indexes(&mut self, files: Files<'_>, interval: u32) -> Result<(), StorageError> {
         let (size, unfinished) = (self.size, files.with_tail(UNFINISHED));
         let made = self.make_indexes(files, unfinished, interval);
-        let outcome = made.and_then(|()| self.put_indexes_in_place(files, unfinished));
+        let outcome = match made.and_then(|()| self.put_indexes_in_place(files, unfinished)) {
+            // A log that failed to load for lack of space would stay offline once space is free. The indexes serve from memory, and
+            // their files go, so that the next load does not take the old ones for current.
+            Err(error) if error.is_full() && self.indexes.is_some() => {
+                [TIME_INDEX, INDEX].into_iter().try_for_each(|suffix| {
+                    files.remove(self.base, suffix).and_then(|()| unfinished.remove(self.base, suffix))
+                })
+            }
+            outcome => outcome,
+        };
         self.size = size;
         self.lacks_indexes = outcome.is_err();
         if outcome.is_err() {
