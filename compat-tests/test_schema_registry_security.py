@@ -369,6 +369,7 @@ def test_a_plaintext_registry_does_not_open_a_cluster_that_has_only_sasl(new_bro
     assert [status(Registry(one), it) for it in ({}, login, login | {"X-Forwarded-For": "127.0.0.9"})] == [401, 200, proxied]
 
 
+@pytest.mark.long
 def test_a_backlog_of_validations_does_not_delay_another_user(new_broker):
     def connect(user):
         connection, login = stack.enter_context(wire.Wire(one)), f"\0{user}\0{user}-secret".encode()
