@@ -121,7 +121,7 @@ class Site:
         self.last = self.cluster.node(3)
         self.authority = CertificateAuthority(self.cluster.dir, "ca")
         self.secure_ports = [free_port() for _ in range(3)]
-        for node, gate, port in zip(self.cluster.nodes, self.gates, self.secure_ports):
+        for node, gate, port in zip(self.cluster.nodes, self.gates, self.secure_ports, strict=True):
             node.properties["listeners"] += f",OUTSIDE://127.0.0.1:{gate.target_port},SECURE://127.0.0.1:{port}"
             node.properties["advertised.listeners"] += f",OUTSIDE://127.0.0.1:{gate.port},SECURE://127.0.0.1:{port}"
             node.properties["listener.security.protocol.map"] += ",OUTSIDE:PLAINTEXT,SECURE:SASL_SSL"
