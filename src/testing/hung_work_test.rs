@@ -106,7 +106,8 @@ fn log_directories_are_described_while_the_size_of_one_hangs() {
 fn a_restore_that_hangs_delays_no_restore_or_recreation_in_its_other_directory() {
     let rig = Rig::start(1, 2, &[("topic.deletion.grace.ms", "600000")]);
     rig.create(1, "wide", &[vec![1], vec![1]], EVENTUALLY_TICKS);
-    rig.write(&[("wide", 0), ("wide", 1)], EVENTUALLY_TICKS);
+    rig.write(&[("wide", 0)], EVENTUALLY_TICKS);
+    rig.write(&[("wide", 1)], EVENTUALLY_TICKS);
     let topics = ["a", "b", "c", "d"];
     for topic in topics {
         rig.create(1, topic, &[vec![1]], EVENTUALLY_TICKS);
