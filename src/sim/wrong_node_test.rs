@@ -75,7 +75,7 @@ fn a_promise_from_the_wrong_broker_does_not_count() {
 }
 
 #[test]
-fn a_controller_of_another_cluster_receives_only_the_identity_check() {
+fn a_controller_of_another_cluster_is_only_asked_for_its_identity() {
     with_brokers(&[2], &[4], &[], async |cluster| {
         let lines = Lines::take();
         cluster.kill(2).await;
@@ -84,7 +84,9 @@ fn a_controller_of_another_cluster_receives_only_the_identity_check() {
         let requests = &cluster.hosts[&2].traffic.requests;
         requests.lock().clear();
         assert!(tokio::time::timeout(ms(5000), cluster.start(2)).await.is_err(), "it keeps trying");
-        assert_eq!(Vec::from_iter(requests.lock().keys().copied()), [ApiVersionsRequest::KEY]);
+        // The vote request is a probe in term 0, whose rejection names the controller's cluster id.
+        let expected = [ApiVersionsRequest::KEY, crate::schema::messages::raft::RaftVoteRequest::KEY];
+        assert_eq!(Vec::from_iter(requests.lock().keys().copied()), expected);
         assert_eq!(lines.with("reached the wrong node: it belongs to a different cluster").len(), 2);
     });
 }
