@@ -165,10 +165,18 @@ fn a_whole_failback_names_what_its_source_user_may_not_describe() {
         source.create("hidden", &[]).await;
         target.mirror(source, MirrorOptions::default()).await;
         fail_over(target, "dr", None, "hidden").await;
-        target.add_acls(&[acl("DENY", "ALL", "hidden")]).await;
+        // A principal with ClusterAction would get the report of every topic.
+        let on_cluster = |permission, operation| {
+            let mut it = acl(permission, operation, "kafka-cluster");
+            it.pattern.resource_type = "CLUSTER";
+            it
+        };
+        let rules =
+            [acl("DENY", "ALL", "hidden"), on_cluster("ALLOW", "ALL"), on_cluster("DENY", "CLUSTER_ACTION")];
+        target.add_acls(&rules).await;
         sleep(ROUNDS).await;
         let settings =
-            ClientSettings { props: props(&[("bootstrap.servers", "target-1:9092")]), ..Default::default() };
+            ClientSettings { props: props(&[("bootstrap.servers", "target-1:9094")]), ..Default::default() };
         let user = Box::pin(AdminClient::connect(&env(&net.host("user"), "user"), &settings)).await.unwrap();
         let (cli, other) = (env(net, "cli"), access("target-1:9092"));
         let dry_run = SwitchRequest { dry_run: true, ..request("back", None) };
