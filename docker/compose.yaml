@@ -7,9 +7,6 @@
 # The schema registry is at http://localhost:18081, and for containers on port 8081 of every node.
 # `--profile monitoring` adds Prometheus with alert rules on localhost:9090, and Grafana with a dashboard on localhost:3000.
 
-# Compose would name it after this directory, as it does whatever else lies in a directory `docker`.
-name: ottla
-
 x-node: &node
   image: ottla
   pull_policy: never

@@ -118,7 +118,9 @@ fn the_nodes_of_the_compose_file_are_a_cluster() {
 fn the_image_is_made_once_of_all_that_is_compiled() {
     let composed = include_str!("../../docker/compose.yaml");
     assert_eq!(composed.matches("build:").count(), 1, "two services may not export one image");
-    assert!(composed.contains("\nname: ottla\n"), "else it is named after the directory");
+    assert!(!composed.contains("\nname:"), "docker-compose 1.29 rejects this key");
+    let variables = include_str!("../../docker/.env");
+    assert!(variables.contains("\nCOMPOSE_PROJECT_NAME=ottla\n"), "else it is named after the directory");
     let compiler = concat!("FROM rust:", env!("CARGO_PKG_RUST_VERSION"), "-alpine ");
     assert!(include_str!("../../docker/Dockerfile").contains(compiler), "not {compiler}");
     let let_in: Vec<&str> = include_str!("../../.dockerignore").lines().collect();
