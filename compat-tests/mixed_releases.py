@@ -1,6 +1,6 @@
-"""Nodes of release 0.2.0 and of this build replicate from each other.
+"""Nodes of an earlier release and of this build replicate from each other.
 
-The release is compiled once unless OTTLA_OTHER_BIN names its binary, so only `cargo dev test --all` runs this file.
+Each release is compiled once unless OTTLA_OTHER_BIN names a binary, so only `cargo dev test --all` runs this file.
 """
 import shutil
 import subprocess
@@ -17,18 +17,19 @@ from rig.load import Load, check, fill
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
 
-RELEASE = "163ea1b"
+COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe"}
 
 
-@pytest.fixture
-def released() -> Path:
+@pytest.fixture(params=["other"] if places.OTHER_RELEASE else list(COMMITS))
+def released(request: pytest.FixtureRequest) -> Path:
     if places.OTHER_RELEASE:
         return Path(places.OTHER_RELEASE)
-    binary = places.COMPAT / f"ottla-{RELEASE}"
+    commit = COMMITS[request.param]
+    binary = places.COMPAT / f"ottla-{commit}"
     if not binary.exists():
-        archive = subprocess.run(["git", "archive", RELEASE], cwd=places.PACKAGE, capture_output=True)
+        archive = subprocess.run(["git", "archive", commit], cwd=places.PACKAGE, capture_output=True)
         if archive.returncode:
-            pytest.skip(f"commit {RELEASE} is missing; clone the full Git history")
+            pytest.skip(f"commit {commit} is missing; clone the full Git history")
         with tempfile.TemporaryDirectory() as source:
             subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
             subprocess.run(["cargo", "build", "--locked", "--bin", "ottla", "--target-dir", "target"], cwd=source, check=True)
