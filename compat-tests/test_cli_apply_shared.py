@@ -189,10 +189,9 @@ def test_pruning_stops_where_files_may_be_missing(admin, tmp_path):
     assert [item["name"] for item in admin.items("apply", tmp_path, "--prune", "--dry-run")] == ["gap-b"]
 
 
-def test_waiting_for_brokers_does_not_hide_a_failed_login(node, admin):  # noqa: F811
-    assert "1 of 2 brokers are online" in apply(admin, {}, "--brokers", "2", status=1).stderr
+def test_waiting_does_not_hide_a_failed_login(node):  # noqa: F811
     settings = ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-512", "sasl.username=a", "sasl.password=wrong")
-    rejected = apply(Cli("-b", node.sasl_address, *(f"-X{it}" for it in settings)), {}, "--brokers", "1", "--wait", "1h", status=1).stderr
+    rejected = apply(Cli("-b", node.sasl_address, *(f"-X{it}" for it in settings)), {}, "--wait", "1h", status=1).stderr
     assert "Authentication with" in rejected and "Waiting" not in rejected
 
 

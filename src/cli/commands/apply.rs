@@ -29,9 +29,6 @@ pub(in crate::cli) struct ApplyArgs {
     /// Wait this long for a cluster that is starting, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Ms>,
-    /// Change nothing until this many brokers are online, so that new topics are spread over all of them
-    #[arg(long, value_name = "COUNT")]
-    brokers: Option<usize>,
     /// The principal that the command runs as, if it logs in with a certificate, Kerberos or a token
     #[arg(long, value_parser = acl_args::principal)]
     principal: Option<String>,
@@ -198,12 +195,6 @@ async fn connect_and_plan(
     manifest: &Manifest,
 ) -> Result<(AdminClient, Plan), ApplyError> {
     let client = AdminClient::connect(cx.env, settings).await?;
-    if let Some(wanted) = args.brokers {
-        let online = client.broker_ids().await?.len();
-        if online < wanted {
-            return Err(AdminError::Unreachable(format!("{online} of {wanted} brokers are online")).into());
-        }
-    }
     let planner = Planner {
         env: cx.env,
         client: &client,
