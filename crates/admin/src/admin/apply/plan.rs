@@ -19,8 +19,7 @@ use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError, Target};
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Env;
 use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
-use crate::schema::messages::explain_access::ExplainAccessRequest;
-use crate::security::acl::{Operation, Resource, ResourceType};
+use crate::security::acl::Operation;
 use crate::security::sasl::jaas;
 use crate::types::{CollectBTree, ErrorCode};
 
@@ -176,19 +175,6 @@ impl Planner<'_> {
         Ok(false)
     }
 
-    /// True if access decisions are incomplete. Apache Kafka does not reveal `super.users`, so there any user may be allowed anything.
-    async fn hides_super_users(&self) -> bool {
-        let request = ExplainAccessRequest {
-            principal: "User:ANONYMOUS".to_owned(),
-            host: "0.0.0.0".to_owned(),
-            operation: Operation::Describe as i8,
-            resource_type: ResourceType::Cluster as i8,
-            resource_name: Resource::Cluster.name().to_owned(),
-        };
-        self.client.call_private(Target::Any, &request).await.is_err()
-            && !has_code(&acls::list(self.client, &[]).await, ErrorCode::SecurityDisabled)
-    }
-
     async fn partitions(
         &self,
         plan: &mut Plan,
@@ -307,7 +293,8 @@ impl Planner<'_> {
         remaining.retain(|user, credentials| {
             !credentials.is_empty() && (wanted.contains_key(user) || (self.prune && scope.owns_user(user)))
         });
-        let is_hidden = self.prune && !remaining.is_empty() && self.hides_super_users().await;
+        let is_hidden =
+            self.prune && !remaining.is_empty() && AccessQuestion::hides_super_users(self.client).await?;
         for (user, credentials) in &remaining {
             let principal = format!("User:{user}");
             for &mechanism in credentials.keys() {
@@ -391,7 +378,7 @@ impl Planner<'_> {
         if !plan.changes.iter().any(|it| matches!(it.subject().0, "user" | "acl")) {
             return Ok(());
         }
-        if prune::cluster_operations(self.client).await? & (1 << (Operation::Alter as i32)) == 0 {
+        if !prune::allows(prune::cluster_operations(self.client).await?, Operation::Alter) {
             let why = "Changing users or ACLs needs Alter on the cluster";
             return Err(AdminError::Kafka(KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why)).into());
         }

@@ -147,7 +147,7 @@ async fn probe_mirror(
     entries: Option<&[ConfigEntry]>,
     failure: &AdminError,
 ) -> Result<Option<String>, AdminError> {
-    // Apache Kafka has neither this setting nor mirrors.
+    // Apache Kafka has neither this setting nor mirrors. A private request that fails is no such proof: a proxy may have dropped it.
     if entries.is_some_and(|it| configs::value(it, "deletion.protection.enable").is_none()) {
         return Ok(None);
     }
@@ -194,7 +194,6 @@ async fn check_enabled(client: &AdminClient, plan: &mut Plan, topic: &str) -> Re
 }
 
 async fn check_permission(client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
-    let allows = |operations: i32, operation: Operation| operations & (1 << (operation as i32)) != 0;
     let named = |name: &String| MetadataRequestTopic::default().with_name(Some(text(name).into()));
     let request = MetadataRequest::default()
         .with_topics(Some(names.iter().map(named).collect()))
@@ -216,6 +215,11 @@ async fn check_permission(client: &AdminClient, names: &[String]) -> Result<(), 
     }
     let error = KafkaError::new(ErrorCode::TopicAuthorizationFailed, "That needs Delete on the topic.");
     Err(not_deletable(&name, error).into())
+}
+
+/// Reads the authorized operations of a response.
+pub(super) fn allows(operations: i32, operation: Operation) -> bool {
+    operations & (1 << (operation as i32)) != 0
 }
 
 /// A bit for each operation that the caller may carry out on the cluster.

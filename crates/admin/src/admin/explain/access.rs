@@ -94,6 +94,12 @@ impl AccessQuestion {
         Ok(decide(client, self).await?.0.allows())
     }
 
+    /// True if access decisions are incomplete. Apache Kafka does not reveal `super.users`, so there any user may be allowed anything.
+    pub(crate) async fn hides_super_users(client: &AdminClient) -> Result<bool, AdminError> {
+        let question = AccessQuestion::parse("User:ANONYMOUS", "Describe", "cluster", None)?;
+        Ok(!decide(client, &question).await?.2)
+    }
+
     fn query(&self) -> AccessQuery<'_> {
         AccessQuery {
             principal: &self.principal,
