@@ -195,6 +195,16 @@ def test_waiting_does_not_hide_a_failed_login(node):  # noqa: F811
     assert "Authentication with" in rejected and "Waiting" not in rejected
 
 
+def test_pruning_opens_no_resource_to_everyone(new_broker):
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    cli = Cli("-b", new_broker("apply-open", authorizer).bootstrap)
+    owned = [{"principal": "User:a", "topic": topic, "operations": "Read"} for topic in ("payroll", "shop-orders")]
+    settle(cli, {"acls": [*owned, {"principal": "User:b", "topic": "shop-", "patternType": "prefixed", "operations": "Read"}]})
+    done = apply(cli, {"scope": {"users": "a"}, "acls": []}, "--prune", "--yes")
+    assert done.stdout == "Deleted acl ALLOW User:a from * to READ on LITERAL TOPIC shop-orders\n"
+    assert "TOPIC payroll`: without an ACL" in done.stderr
+
+
 def test_the_console_shows_the_same_warnings(secured):  # noqa: F811
     browser = logged_in(secured.node(2), "admin")
     acl = {"principal": "user:a", "permission": "DENY", "operation": "ALL", "type": "TOPIC", "name": "a", "pattern": "LITERAL", "host": "*"}

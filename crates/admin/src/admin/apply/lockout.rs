@@ -108,6 +108,25 @@ pub(super) fn plan_acls(
     Ok(())
 }
 
+/// The omitted ACLs whose deletion could leave a resource without any ACL.
+pub(super) fn last_on_resource(
+    wanted: &BTreeMap<Acl, Position>,
+    existing: &BTreeSet<Acl>,
+    is_prunable: &dyn Fn(&Acl) -> bool,
+) -> BTreeSet<Acl> {
+    let (omitted, kept): (Vec<&Acl>, Vec<&Acl>) =
+        existing.iter().filter(|acl| !wanted.contains_key(*acl)).partition(|acl| is_prunable(acl));
+    let staying: BTreeSet<&Pattern> = kept.into_iter().chain(wanted.keys()).map(|acl| &acl.pattern).collect();
+    omitted.into_iter().filter(|acl| !staying.iter().any(|it| includes(it, &acl.pattern))).cloned().collect()
+}
+
+/// True if `outer` matches every resource that `inner` matches.
+fn includes(outer: &Pattern, inner: &Pattern) -> bool {
+    let is_wildcard = |it: &Pattern| it.pattern_type == "LITERAL" && it.name == "*";
+    let has_prefix = outer.pattern_type == "PREFIXED" && !is_wildcard(inner) && covers(outer, &inner.name);
+    outer.resource_type == inner.resource_type && (outer == inner || is_wildcard(outer) || has_prefix)
+}
+
 /// True if deleting `deny` could widen the access that `allow` grants.
 fn may_limit(deny: &Acl, allow: &Acl) -> bool {
     (deny.permission, allow.permission) == ("DENY", "ALLOW")

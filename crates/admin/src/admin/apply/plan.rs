@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::change::Request;
+use super::change::{Request, acl_name};
 use super::lockout::{self, Caller};
 use super::manifest::{Section, TopicSpec, UserSpec};
 use super::scope::{NameKind, Scope};
@@ -366,7 +366,16 @@ impl Planner<'_> {
                 Caller::Principal(principal)
             };
         }
-        lockout::plan_acls(plan, wanted, &existing, caller, &|acl| self.prune && scope.owns_acl(acl))
+        let is_owned = |acl: &Acl| self.prune && scope.owns_acl(acl);
+        let mut last = lockout::last_on_resource(wanted, &existing, &is_owned);
+        if !last.is_empty() && !AccessQuestion::allows_without_acls(self.client).await? {
+            last.clear();
+        }
+        for acl in &last {
+            let why = "without an ACL, allow.everyone.if.no.acl.found opens the resource to everyone. To open it, use `ottla acls remove`";
+            plan.notes.push(format!("Keeping the ACL `{}`: {why}", acl_name(acl)));
+        }
+        lockout::plan_acls(plan, wanted, &existing, caller, &|acl| is_owned(acl) && !last.contains(acl))
     }
 
     async fn is_super_user(&self, principal: &str) -> Result<bool, AdminError> {

@@ -100,6 +100,12 @@ impl AccessQuestion {
         Ok(!decide(client, &question).await?.2)
     }
 
+    /// True if the broker reports `allow.everyone.if.no.acl.found=true`. Apache Kafka never does.
+    pub(crate) async fn allows_without_acls(client: &AdminClient) -> Result<bool, AdminError> {
+        let question = AccessQuestion::parse("User:ANONYMOUS", "Describe", "cluster", None)?;
+        Ok(decide(client, &question).await?.1.allows_without_acls)
+    }
+
     fn query(&self) -> AccessQuery<'_> {
         AccessQuery {
             principal: &self.principal,
