@@ -205,6 +205,18 @@ def test_pruning_opens_no_resource_to_everyone(new_broker):
     assert "TOPIC payroll`: without an ACL" in done.stderr
 
 
+def test_pruning_does_not_take_a_kustomize_patch_for_the_whole_resource(admin, tmp_path):
+    file = tmp_path / "kustomization.yaml"
+    (tmp_path / "topic.yaml").write_text(TOPIC.replace("shop-orders", "overlaid"))
+    for text in ("resources: [../base]", "resources: [absent.yaml]", "patches: [{path: topic.yaml}]", "namePrefix: prod-"):
+        file.write_text(text)
+        for paths in ([tmp_path], [file, tmp_path / "topic.yaml"]):
+            assert f"{file} changes resources" in admin.run("apply", *paths, "--prune", "--dry-run", status=2).stderr
+        assert "does not run kustomize" in admin.run("apply", tmp_path, "--dry-run").stderr
+    file.write_text("namespace: kafka\nresources: [./topic.yaml]")
+    assert "kustomize" not in admin.run("apply", tmp_path, "--prune", "--dry-run").stderr
+
+
 def test_the_console_shows_the_same_warnings(secured):  # noqa: F811
     browser = logged_in(secured.node(2), "admin")
     acl = {"principal": "user:a", "permission": "DENY", "operation": "ALL", "type": "TOPIC", "name": "a", "pattern": "LITERAL", "host": "*"}

@@ -72,6 +72,17 @@ fn confirm(cx: &Context<'_>, confirmation: Confirmation, plan: &Plan) -> Result<
 
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<(), AdminError> {
     let sources = read_sources(cx, args)?;
+    if let Some(overlay) = sources.overlay() {
+        let why = format!(
+            "{} changes resources or takes them from elsewhere, and this command does not run kustomize. \
+             Use `kubectl kustomize FOLDER | ottla apply -`",
+            overlay.display()
+        );
+        if args.prune {
+            return Err(AdminError::Usage(format!("{why}. Nothing was changed")));
+        }
+        cx.out.warn_once(&why);
+    }
     let located = |error| locate(&sources, error);
     let secrets = Secrets { environment: cx.environment, disk: &*cx.env.disk };
     let manifest = Manifest::parse(&sources, &secrets).map_err(located)?;

@@ -8,6 +8,7 @@ mod change;
 mod document;
 mod export;
 mod fields;
+mod kustomization;
 mod lockout;
 mod manifest;
 mod plan;

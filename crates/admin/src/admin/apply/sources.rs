@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use super::Position;
+use super::kustomization::{is_kustomization, is_plain};
 use crate::admin::AdminError;
 use crate::env::Disk;
 use crate::env::disk::read_file;
@@ -32,6 +33,7 @@ pub struct Sources {
     bytes: usize,
     entries: usize,
     gap: Option<PathBuf>,
+    overlay: Option<PathBuf>,
 }
 
 fn unreadable(path: &Path, why: impl Display) -> AdminError {
@@ -45,8 +47,7 @@ fn is_hidden(name: &str) -> bool {
 
 fn is_document(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.rsplit_once('.')
-        .is_some_and(|(stem, end)| matches!(end, "yaml" | "yml" | "json") && stem != "kustomization")
+    name.rsplit_once('.').is_some_and(|(_, end)| matches!(end, "yaml" | "yml" | "json"))
 }
 
 impl Sources {
@@ -57,6 +58,9 @@ impl Sources {
     /// Adds a file, or the YAML and JSON files in a folder and its subfolders.
     pub fn add_path(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), AdminError> {
         if !disk.metadata(path).map_err(|error| unreadable(path, error))?.is_dir {
+            if path.file_name().and_then(|it| it.to_str()).is_some_and(is_kustomization) {
+                self.check_kustomization(disk, path)?;
+            }
             return self.add_file(disk, path);
         }
         // A folder that a failed checkout left empty must not let --prune delete what it should have listed.
@@ -84,6 +88,8 @@ impl Sources {
             let inner = path.join(&entry.name);
             if entry.is_dir {
                 count += self.add_folder(disk, &inner, depth + 1)?;
+            } else if is_kustomization(&entry.name) {
+                self.check_kustomization(disk, &inner)?;
             } else if is_document(&entry.name) {
                 self.add_file(disk, &inner)?;
                 count += 1;
@@ -112,6 +118,19 @@ impl Sources {
         let directory = path.parent().unwrap_or(Path::new("")).to_owned();
         self.files.push(Source { name: path.display().to_string(), directory, content });
         Ok(())
+    }
+
+    fn check_kustomization(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), AdminError> {
+        let content = read_file(disk, path, FILE_BYTES_MAX).map_err(|error| unreadable(path, error))?;
+        if !is_plain(disk, path.parent().unwrap_or(Path::new("")), &content) {
+            self.overlay = Some(path.to_owned());
+        }
+        Ok(())
+    }
+
+    /// A kustomization that changes resources, or takes them from outside its folder.
+    pub fn overlay(&self) -> Option<&Path> {
+        self.overlay.as_deref()
     }
 
     /// An empty subfolder or a broken link. It may stand for files that are missing, as a submodule does before its checkout.
