@@ -217,6 +217,12 @@ def test_pruning_does_not_take_a_kustomize_patch_for_the_whole_resource(admin, t
     assert "kustomize" not in admin.run("apply", tmp_path, "--prune", "--dry-run").stderr
 
 
+def test_a_name_that_is_not_utf8_fails_the_run(admin, tmp_path):
+    (tmp_path / "a.yaml").write_text("scope: {topics: latin-*}\ntopics: []\n")
+    (tmp_path / os.fsdecode(b"b\xfccher.yaml")).write_text("topics: [{name: latin-books}]\n")
+    assert "cher.yaml: its name is not UTF-8" in admin.run("apply", tmp_path, "--prune", "--dry-run", status=2).stderr
+
+
 def test_the_console_shows_the_same_warnings(secured):  # noqa: F811
     browser = logged_in(secured.node(2), "admin")
     acl = {"principal": "user:a", "permission": "DENY", "operation": "ALL", "type": "TOPIC", "name": "a", "pattern": "LITERAL", "host": "*"}

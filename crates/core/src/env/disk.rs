@@ -82,6 +82,12 @@ pub trait Disk: Send + Sync {
     }
     /// What a directory holds, ordered by name. Names that are not UTF-8 are left out.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
+    /// An entry that [`Disk::list`] leaves out, if there is any.
+    #[doc(hidden)]
+    fn find_non_utf8_name(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        let _: &Path = path;
+        Ok(None)
+    }
     /// What is known of a path; `NotFound` if there is nothing.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
     /// Takes the lock on a lock file, which is made if it is not there. `WouldBlock` if another process, or another node

@@ -209,6 +209,16 @@ impl<P: Platform> Disk for OsDisk<P> {
         FILES.acquire(|| list(path))
     }
 
+    fn find_non_utf8_name(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        for entry in FILES.acquire(|| std::fs::read_dir(path))? {
+            let entry = entry?;
+            if entry.file_name().to_str().is_none() {
+                return Ok(Some(entry.path()));
+            }
+        }
+        Ok(None)
+    }
+
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let found = retry(|| std::fs::metadata(path))?;
         let modified = found.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

@@ -79,6 +79,10 @@ impl Sources {
                 format!("the limits are {FOLDER_DEPTH_MAX} levels of folders and {ENTRIES_MAX} entries");
             return Err(unreadable(path, why));
         }
+        // The listing lacks such a file, which would let --prune delete what it lists.
+        if let Some(inner) = disk.find_non_utf8_name(path).map_err(|error| unreadable(path, error))? {
+            return Err(unreadable(&inner, "its name is not UTF-8. Rename it, or move it out of the folder"));
+        }
         if entries.is_empty() {
             self.gap = Some(path.to_owned());
         }
