@@ -127,11 +127,13 @@ impl<E: Entry> IndexFile<E> {
         self.partition_point(holds)?.checked_sub(1).map(|last| self.get(last)).transpose()
     }
 
-    /// Adds an entry. True if there are so many in memory that they are to be written out.
+    /// Adds an entry. True if there are so many in memory that they are to be written out. After a failed write they have to double
+    /// first: each attempt encodes all of them, and an attempt per entry would hold the log's lock for minutes on a full disk.
     pub(super) fn push(&mut self, entry: E) -> bool {
         self.tail.push(entry);
         self.last = Some(entry);
-        self.tail.len() >= Threshold::BufferedIndexEntries.or(TAIL_MAX)
+        let (count, max) = (self.tail.len(), Threshold::BufferedIndexEntries.or(TAIL_MAX));
+        count.is_multiple_of(max) && (count / max).is_power_of_two()
     }
 
     /// Writes the tail to the file.

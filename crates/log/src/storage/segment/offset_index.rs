@@ -75,6 +75,22 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_is_tried_again_only_when_the_entries_have_doubled() {
+        let (mut index, mut attempts) = (OffsetIndex::empty(), Vec::new());
+        for i in 1..=5000u32 {
+            if index.push(OffsetEntry { relative_offset: i, position: i * 100 }) {
+                index.write_out(|| Err(std::io::ErrorKind::StorageFull.into())).unwrap_err();
+                attempts.push(i);
+            }
+        }
+        assert_eq!(attempts, [512, 1024, 2048, 4096]);
+        assert_eq!(index.lookup(4500).unwrap(), 450_000);
+        let file = file();
+        index.finish(|| Ok(file.clone())).unwrap();
+        assert_eq!(file.len().unwrap(), 5000 * 8);
+    }
+
+    #[test]
     fn entries_are_found_in_file_and_memory_alike() {
         let file = file();
         let mut index = OffsetIndex::empty();
