@@ -258,7 +258,8 @@ impl TailedFile {
 
 impl Pooled for TailedFile {
     fn tick(&self, now: Ms) -> bool {
-        let mut locked = self.tail.lock();
+        // The lock's holder may be waiting for a huge page. The caller holds the pool's lock, which other logs need to begin a tail.
+        let Some(mut locked) = self.tail.try_lock() else { return true };
         locked.take_if(|tail| tail.is_written() && now.abs_diff(tail.appended_at) >= IDLE_MS);
         let Some(tail) = &mut *locked else { return false };
         tail.reader_lag = [0, tail.reader_lag[0]];
@@ -355,5 +356,29 @@ impl File for TailedFile {
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::env::Disk;
+    use crate::env::disk::OpenMode;
+    use crate::sim::disk::SimDisk;
+
+    #[test]
+    fn the_pool_does_not_wait_for_a_tail_that_is_in_use() {
+        let (disk, pool) = (SimDisk::new(), TailPool::new(1 << 20));
+        let file = TailedFile::new(disk.open(Path::new("/segment"), OpenMode::Create).unwrap(), &pool);
+        file.append(0, &[IoSlice::new(&[1; 3000])], Some(0)).unwrap();
+        file.write_for_sync().unwrap();
+        let in_use = file.tail.lock();
+        pool.tick(9000);
+        drop(in_use);
+        assert!(pool.used_bytes() > 0);
+        pool.tick(9000);
+        assert_eq!(pool.used_bytes(), 0, "the next tick releases it");
     }
 }
