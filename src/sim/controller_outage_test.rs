@@ -14,9 +14,11 @@ use crate::schema::api::alter_partition_reassignments_request::{ReassignablePart
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use crate::schema::api::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use crate::schema::api::{
     AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, EndTxnRequest, FetchRequest,
     FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetForLeaderEpochRequest,
 };
 use crate::types::ErrorCode;
 
@@ -37,6 +39,17 @@ async fn fetch(client: &mut Client, topic: &'static str, offset: i64) -> Result<
     let request = FetchRequest::default().with_replica_id((-1).into()).with_session_epoch(-1);
     let fetched = client.call(11, &request.with_max_bytes(100).with_topics(vec![topic])).await.unwrap();
     outcome(fetched.responses[0].partitions[0].error_code, ())
+}
+
+/// The end offset of a leader epoch, which a consumer requests to validate its position.
+async fn end_of_epoch(client: &mut Client, topic: &'static str, epoch: i32) -> Result<i64, ErrorCode> {
+    let partition =
+        OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default().with_topic(name(topic)).with_partitions(vec![partition]);
+    let request = OffsetForLeaderEpochRequest::default().with_replica_id((-1).into());
+    let response = client.call(4, &request.with_topics(vec![topic])).await.unwrap();
+    let end = &response.topics[0].partitions[0];
+    outcome(end.error_code, end.end_offset)
 }
 
 /// Requests that need no follower.
@@ -355,6 +368,20 @@ fn a_leader_that_may_have_been_replaced_does_not_reset_a_consumer_that_is_ahead(
         assert_eq!(fetch(&mut client, "t", 0).await, Ok(()));
         assert_eq!(fetch(&mut client, "t", 5).await, Err(ErrorCode::NotLeaderOrFollower));
         assert_eq!(fetch(&mut client, "solo", 5).await, Err(ErrorCode::OffsetOutOfRange));
+    });
+}
+
+#[test]
+fn a_leader_that_may_have_been_replaced_does_not_deny_a_later_epoch() {
+    with_controllers(&[4], async |cluster| {
+        let mut client = cluster.client(1).await;
+        assert_eq!(end_of_epoch(&mut client, "t", 99).await, Ok(-1));
+        cluster.cut(4, &BROKERS);
+        cluster.cut(3, &[1, 2]);
+        sleep(ms(3000)).await;
+        assert_eq!(fetch(&mut client, "t", 0).await, Ok(()));
+        assert_eq!(end_of_epoch(&mut client, "t", 99).await, Err(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(end_of_epoch(&mut client, "solo", 99).await, Ok(-1));
     });
 }
 

@@ -5,6 +5,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::schema::api::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use crate::schema::api::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::security::acl::{Operation, Resource};
+use crate::types::ErrorCode;
 
 /// Key 23.
 pub struct OffsetForLeaderEpoch;
@@ -31,7 +32,16 @@ impl Api for OffsetForLeaderEpoch {
                         if !is_replica {
                             partition.check_not_replaced()?;
                         }
-                        partition.end_of_epoch(wanted.leader_epoch, wanted.current_leader_epoch)
+                        let end = partition.end_of_epoch(wanted.leader_epoch, wanted.current_leader_epoch)?;
+                        // The epoch may be a successor's, of which this leader has not learned. An undefined end would reset the consumer.
+                        if end.is_none()
+                            && !is_replica
+                            && wanted.leader_epoch >= 0
+                            && partition.may_be_stale()
+                        {
+                            return Err(ErrorCode::NotLeaderOrFollower);
+                        }
+                        Ok(end)
                     }),
                 };
                 let answer = EpochEndOffset::default().with_partition(wanted.partition);
