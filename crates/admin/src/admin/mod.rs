@@ -32,6 +32,7 @@ mod leaders;
 pub mod log_dirs;
 pub mod mirrors;
 pub mod offsets_file;
+mod offsets_topic;
 pub mod partition_states;
 pub mod producer;
 pub mod quotas;

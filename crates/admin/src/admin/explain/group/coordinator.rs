@@ -6,20 +6,18 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::finding;
-use crate::admin::configs::ConfigKind;
-use crate::admin::explain::probe::{self, QUICK, SLOW, Settings};
+use crate::admin::explain::probe::{self, QUICK, SLOW};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::groups::{self, Group};
 use crate::admin::items::{has_code, only};
+use crate::admin::offsets_topic::{REPLICATION_FACTOR, ReplicationCheck, check_replication};
 use crate::admin::topics::{self, Topic};
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::schema::api::DescribeGroupsRequest;
 use crate::schema::text;
-use crate::telemetry::text::counted;
 use crate::types::{ErrorCode, NodeId};
 
-const REPLICATION_FACTOR: &str = "offsets.topic.replication.factor";
 /// The code of the finding that the group's requests fail before they reach a coordinator.
 pub const UNAVAILABLE: &str = "COORDINATOR_UNAVAILABLE";
 /// The code of the finding that the group does not exist.
@@ -84,24 +82,21 @@ async fn offsets_topic(client: &AdminClient) -> Result<Topic, AdminError> {
 async fn without_topic(client: &AdminClient, brokers: &[NodeId]) -> Finding {
     let mut evidence =
         vec![format!("The topic {CONSUMER_OFFSETS}, which stores all groups, does not exist.")];
-    let settings = match brokers.first() {
-        Some(id) => Settings::of(client, Target::Broker(*id), ConfigKind::Broker, &id.to_string()).await,
-        None => Settings::default(),
-    };
     let online = brokers.len();
-    match settings.number(REPLICATION_FACTOR) {
-        Some(factor) if factor > online as i64 => {
-            evidence.push(format!(
-                "It cannot be created: {REPLICATION_FACTOR}={factor}, but the cluster has {}.",
-                counted(online, "online broker")
-            ));
+    let check = match brokers.first() {
+        Some(id) => probe::within(client, QUICK, check_replication(client, *id, online)).await.ok(),
+        None => None,
+    };
+    match check.unwrap_or(ReplicationCheck::Unknown) {
+        ReplicationCheck::TooFewBrokers { factor, why } => {
+            evidence.push(format!("It cannot be created: {why}."));
             let step = format!(
                 "Bring the cluster to {factor} online brokers, or set {REPLICATION_FACTOR}={online} in every broker's file and restart them."
             );
             return unavailable(evidence, step);
         }
-        Some(_) => {}
-        None => evidence.push(format!(
+        ReplicationCheck::EnoughBrokers => {}
+        ReplicationCheck::Unknown => evidence.push(format!(
             "Whether {REPLICATION_FACTOR} lets brokers create it is unknown without DescribeConfigs on the cluster."
         )),
     }

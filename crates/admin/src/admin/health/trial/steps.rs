@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 use kafka_protocol::protocol::Request as _;
 
 use super::{Failure, Step};
-use crate::admin::configs::ConfigKind;
 use crate::admin::fetching::LATEST;
 use crate::admin::health::gather::query;
 use crate::admin::health::{NodeReport, ReportQuery};
 use crate::admin::leaders::by_topic;
+use crate::admin::offsets_topic::{ReplicationCheck, check_replication};
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
-use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{
-    ApiVersionsRequest, DescribeConfigsRequest, DescribeTransactionsRequest, FindCoordinatorRequest,
-    ListOffsetsRequest, MetadataRequest, OffsetFetchRequest,
+    ApiVersionsRequest, DescribeTransactionsRequest, FindCoordinatorRequest, ListOffsetsRequest,
+    MetadataRequest, OffsetFetchRequest,
 };
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, NodeId, TopicPartition};
@@ -214,23 +213,14 @@ async fn check_offsets_topic(
     broker: NodeId,
     brokers: usize,
 ) -> Result<Vec<Failure>, AdminError> {
-    const KEY: &str = "offsets.topic.replication.factor";
     let topics = client.metadata(Some(&[CONSUMER_OFFSETS.to_owned()])).await?.topics;
     if !topics.iter().any(|it| it.error_code == ErrorCode::UnknownTopicOrPartition.code()) {
         return Ok(Vec::new());
     }
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(ConfigKind::Broker as i8)
-        .with_resource_name(text(&broker.to_string()))
-        .with_configuration_keys(Some(vec![text(KEY)]));
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let results = client.call(Target::Broker(broker), 1..=4, &request).await?.results;
-    let values = results.iter().flat_map(|it| &it.configs).filter(|it| &*it.name == KEY);
-    let too_large =
-        values.filter_map(|it| it.value.as_ref()?.parse::<usize>().ok()).filter(|it| *it > brokers);
-    let failures = too_large.map(|factor| {
-        let why = format!("{KEY} is {factor}, but the number of online brokers is {brokers}");
-        Failure::new(Step::TopicCreation, Some(broker), CONSUMER_OFFSETS, &why)
-    });
-    Ok(failures.collect())
+    Ok(match check_replication(client, broker, brokers).await? {
+        ReplicationCheck::TooFewBrokers { why, .. } => {
+            vec![Failure::new(Step::TopicCreation, Some(broker), CONSUMER_OFFSETS, &why)]
+        }
+        ReplicationCheck::EnoughBrokers | ReplicationCheck::Unknown => Vec::new(),
+    })
 }
