@@ -173,7 +173,7 @@ def test_a_member_that_does_not_revoke_fails_the_command(cluster, consumers, nam
     member.tell("close")
 
 
-def test_groups_that_cannot_be_steered_are_left_alone(cluster, name):
+def test_groups_that_cannot_be_paused_are_left_alone(cluster, name):
     app = StreamsApp(cluster, f"{name}-app", ["words"], "counts").start()
     try:
         assigning = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name})

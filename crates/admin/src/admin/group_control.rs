@@ -52,7 +52,7 @@ pub struct GroupOperation<'a> {
     warnings: Mutex<Vec<OffsetWarning>>,
 }
 
-/// Fails with the reason if the group cannot be steered, or the user may not move its offsets in `partitions`. It changes nothing.
+/// Fails with the reason if the group cannot be paused, or the user may not move its offsets in `partitions`. It changes nothing.
 pub async fn check(client: &AdminClient, group: &str, partitions: &[Partition]) -> Result<(), AdminError> {
     GroupOperation::prepare(client, group, partitions).await.map(drop)
 }

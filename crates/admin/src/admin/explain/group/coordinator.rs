@@ -119,7 +119,7 @@ async fn failing(client: &AdminClient, error: &AdminError) -> Finding {
     evidence.extend(offline.iter().map(|index| format!("{CONSUMER_OFFSETS}-{index} has no leader.")));
     let step = match offline.first() {
         Some(index) => format!("Run `ottla explain partition {CONSUMER_OFFSETS}-{index}`."),
-        None => format!("The cause is unknown from here. Search the brokers' logs for {CONSUMER_OFFSETS}."),
+        None => format!("No cause was found. Search the brokers' logs for {CONSUMER_OFFSETS}."),
     };
     unavailable(evidence, step)
 }
