@@ -11,6 +11,7 @@ from rig.admin import create_coordinator_topics, create_topics
 from rig.broker import free_port
 from rig.cluster import Cluster
 from rig.diagnosis import until_diagnosed, until_shown
+from rig.gate import Gate
 from rig.identities import CertificateAuthority
 from rig.prometheus import enable_http, node_get, scraped
 from rig.wait import until
@@ -131,6 +132,19 @@ def test_an_interrupted_probe_removes_its_topic(start):
         probe.send_signal(signal.SIGINT)
         assert "Interrupted: the probe's topic was deleted" in probe.communicate(timeout=60)[1]
     until("the topic is gone", lambda: cli.items("topics", "list") == [])
+
+
+def test_the_probe_names_its_topic_if_the_creation_got_no_response(start):
+    node, _ = start("probe-unanswered")
+    gate = Gate()
+    gate.target_port, gate.dropped_api = node.port, wire.CREATE_TOPICS
+    gate.open()
+    try:
+        status, found = health(Cli("-b", f"127.0.0.1:{gate.port}"), "--probe")
+    finally:
+        gate.close()
+    assert status == "unhealthy" and "Creating a topic" in found["TRIAL_FAILED"]
+    assert "may still be created. Run `ottla topics delete ottla-probe-" in found["TRIAL_FAILED"]
 
 
 def test_the_probe_creates_no_topic_that_it_could_not_delete(start):

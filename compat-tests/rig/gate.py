@@ -12,6 +12,8 @@ class Gate:
 
     def __init__(self) -> None:
         self.port, self.target_port = free_port(), free_port()
+        # A request with this API key closes its connection, and is not forwarded.
+        self.dropped_api: int | None = None
         self._closing = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -44,6 +46,8 @@ class Gate:
             while not self._closing.is_set():
                 for source in self._readable(list(peers)):
                     if not (data := source.recv(1 << 16)):
+                        return
+                    if source is client and int.from_bytes(data[4:6], "big") == self.dropped_api:
                         return
                     peers[source].sendall(data)
 

@@ -57,10 +57,19 @@ pub async fn probe(
             outcome = Box::pin(round_trips(client, &topic, &brokers)) => Some(outcome),
         },
     };
-    let deleted = if is_rejected { Ok(()) } else { delete(&client.sibling(), &topic).await };
-    let leftover = deleted
-        .err()
-        .map(|error| format!("the probe's topic may remain ({error}). Run `ottla topics delete {topic}`"));
+    let remedy = format!("Run `ottla topics delete {topic}`");
+    let leftover = if is_rejected {
+        None
+    } else {
+        match delete(&client.sibling(), &topic).await {
+            // A creation that got no response may still be on its way to the controller.
+            Ok(false) if created.is_err() => {
+                Some(format!("the probe's topic may still be created. {remedy} if it appears"))
+            }
+            Ok(_) => None,
+            Err(error) => Some(format!("the probe's topic may remain ({error}). {remedy}")),
+        }
+    };
     let Some((passed, failures)) = outcome else {
         let state = leftover.unwrap_or_else(|| "the probe's topic was deleted".to_owned());
         return Err(AdminError::Other(format!("Interrupted: {state}")));
@@ -121,10 +130,11 @@ async fn create(client: &AdminClient, topic: &str, brokers: &[NodeId]) -> Result
     topics::create(client, topic, &new, false).await
 }
 
-async fn delete(client: &AdminClient, topic: &str) -> Result<(), AdminError> {
+/// Returns false if the topic does not exist.
+async fn delete(client: &AdminClient, topic: &str) -> Result<bool, AdminError> {
     let deleted =
         within(client, STEP_TIMEOUT, client.retrying(async || topics::delete(client, topic).await)).await;
-    if has_code(&deleted, ErrorCode::UnknownTopicOrPartition) { Ok(()) } else { deleted }
+    if has_code(&deleted, ErrorCode::UnknownTopicOrPartition) { Ok(false) } else { deleted.map(|()| true) }
 }
 
 /// Returns the number of brokers that passed, and the failures.
