@@ -302,6 +302,7 @@ def test_a_throttled_reassignment_and_an_offline_broker(cluster, cli, name):
                    UNCLEAN_ELECTION_DISABLED=r"replicas \[2\] are online.*unclean.leader.election.enable=false")
         cli.expect(("topic", moving), INCOMPLETE="No leader for partition 0", NO_LEADER="problem")
         cli.expect(("partition", f"{local}-0"), TRANSACTION_COORDINATOR_OFFLINE="Do not abort it.*explain partition __transaction_state-")
+        assert cli.errors("txn", "find-hanging", local, "--older-than", "0s") == ["COORDINATOR_NOT_AVAILABLE"]
     finally:
         cluster.start()
     producer.commit_transaction(60)
@@ -362,6 +363,7 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     assert "(User:alice): the operation Describe is denied" in admin.findings("topic", name)["REQUESTS_REJECTED"]
     admin.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", name)
     alice.expect(question, UNIDENTIFIED_TRANSACTION="Producer id 4242.*find-hanging")
+    assert alice.errors("txn", "find-hanging", name, "--older-than", "0s") == ["TRANSACTIONAL_ID_AUTHORIZATION_FAILED"]
 
     found = admin.expect(question, HANGING_TRANSACTION="problem.*Producer id 4242.*No coordinator knows")
     until("the cluster's diagnosis has it", lambda: f"{name}-0 at offset 0" in admin.findings("cluster").get("HANGING_TRANSACTION", ""))

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::items::{Partition, PartitionResults, TopicPartitions, at_leaders, has_code, only};
-use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, mirrors};
+use super::items::{Partition, PartitionResults, TopicPartitions, at_leaders, has_code, item_error, only};
+use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, mirrors, topics};
+use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::schema::api::describe_producers_request::TopicRequest;
 use crate::schema::api::describe_producers_response::ProducerState;
 use crate::schema::api::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -126,6 +127,7 @@ pub async fn producers(
 }
 
 /// The producers with an open transaction that was last written before `before_ms` and that no coordinator will complete (KIP-664).
+/// An operator may abort what this returns, so a partition gets an error instead if a coordinator of its producers may have been missed.
 pub async fn find_hanging(
     client: &AdminClient,
     partitions: &[Partition],
@@ -142,7 +144,10 @@ pub async fn find_hanging(
     }
     let copies = mirrored_copies(client).await;
     found.retain(|(topic, _), _| !copies.contains(topic));
-    for listing in list(client, &[], &Vec::from_iter(ids)).await? {
+    let coordinators_before = coordinators(client).await;
+    let wanted: Vec<i64> = ids.iter().copied().collect();
+    for listing in list(client, &[], &wanted).await? {
+        ids.remove(&listing.producer_id);
         let transaction = describe(client, &listing.id).await;
         if has_code(&transaction, ErrorCode::TransactionalIdNotFound) {
             continue;
@@ -155,7 +160,59 @@ pub async fn find_hanging(
             }
         }
     }
+    let mut unlisted: Vec<Partition> = Vec::new();
+    for (partition, result) in &found {
+        if result.iter().flatten().any(|it| ids.contains(&it.producer_id.0)) {
+            unlisted.push(partition.clone());
+        }
+    }
+    if !unlisted.is_empty() {
+        let checked = check_listing(client, coordinators_before).await.map_err(item_error);
+        if let Err(error) = checked {
+            found.extend(unlisted.into_iter().map(|partition| (partition, Err(error.clone()))));
+        }
+    }
     Ok(found)
+}
+
+/// The leader of each partition of `__transaction_state`. It fails if a partition has none.
+async fn coordinators(client: &AdminClient) -> Result<Vec<NodeId>, AdminError> {
+    let topic = only(topics::describe(client, Some(&[TRANSACTION_STATE.to_owned()])).await?)?;
+    if let Some(error) = topic.error.filter(|it| it.code != ErrorCode::UnknownTopicOrPartition) {
+        let why =
+            format!("Cannot tell whether the open transaction hangs without describing {TRANSACTION_STATE}");
+        return Err(KafkaError::new(error.code, why).into());
+    }
+    if let Some(offline) = topic.partitions.iter().find(|it| it.leader.is_none()) {
+        let why = format!(
+            "Do not abort the open transaction: it may be committed in {TRANSACTION_STATE}-{}, which has no leader",
+            offline.index
+        );
+        return Err(KafkaError::new(ErrorCode::CoordinatorNotAvailable, why).into());
+    }
+    Ok(topic.partitions.iter().filter_map(|it| it.leader).collect())
+}
+
+/// Fails if [`list`] may have omitted a transactional id. ListTransactions reports neither an offline coordinator nor an id that an ACL hides.
+async fn check_listing(
+    client: &AdminClient,
+    coordinators_before: Result<Vec<NodeId>, AdminError>,
+) -> Result<(), AdminError> {
+    // A broker checks the permission before it looks for the coordinator, and a wildcard ACL matches this id.
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*").into()]);
+    let state = only(client.call(Target::Any, 0..=0, &request).await?.transaction_states)?;
+    let denied = ErrorCode::TransactionalIdAuthorizationFailed;
+    if state.error_code == denied.code() {
+        let why = "Cannot tell whether the open transaction hangs without Describe on all transactional ids";
+        return Err(KafkaError::new(denied, why).into());
+    }
+    let before = coordinators_before?;
+    let after = coordinators(client).await?;
+    if before != after {
+        let why = "A transaction coordinator moved during the search. Run it again";
+        return Err(KafkaError::new(ErrorCode::NotCoordinator, why).into());
+    }
+    Ok(())
 }
 
 /// The topics whose transactions belong to the source of a mirror. Empty if the cluster or the user's rights cannot tell.
