@@ -334,3 +334,46 @@ fn who_makes_a_consumer_group_a_classic_one_is_told_the_protocol_that_all_know()
         other => panic!("{other:?}"),
     }
 }
+
+/// The join of the static member "a" after a start.
+fn static_join() -> Join {
+    Join { instance_id: Some("i".into()), ..join("a") }
+}
+
+/// A stable group in generation 1, in which the static leader "a" owns foo-0 and "b" owns foo-1.
+fn stable_pair() -> Machine {
+    let mut machine = Machine::new(without_delay(), 1);
+    machine.set_topic("foo", 2);
+    machine.ask(Command::Join(static_join()));
+    machine.ask(Command::Join(join("b")));
+    machine.pass(0, |_, _| {});
+    let assignments = vec![
+        (member(&machine, "a"), assignment(&["foo-0"], None)),
+        (member(&machine, "b"), assignment(&["foo-1"], None)),
+    ];
+    sync(&mut machine, "a", 1, assignments);
+    sync(&mut machine, "b", 1, Vec::new());
+    machine
+}
+
+fn leave(machine: &mut Machine, client: &str) {
+    let members = vec![(member(machine, client), None)];
+    machine.ask(Command::Leave(Leave { group: "g".into(), members }));
+}
+
+#[test]
+fn an_upgrade_by_a_static_member_assigns_the_partitions_of_a_member_that_has_left() {
+    let mut machine = stable_pair();
+    leave(&mut machine, "b");
+    let assigned = beat(&mut machine, "A", Some("i")).assignment.expect("a join returns the assignment");
+    assert_eq!(assigned.len(), 2);
+}
+
+#[test]
+fn an_upgrade_by_a_static_member_assigns_partitions_that_the_leader_has_not_seen() {
+    let mut machine = stable_pair();
+    machine.set_topic("foo", 4);
+    beat(&mut machine, "A", Some("i"));
+    let group = machine.hard.consumer("g").expect("a consumer group");
+    assert_eq!(group.targets().values().flat_map(|target| target.iter()).count(), 4);
+}

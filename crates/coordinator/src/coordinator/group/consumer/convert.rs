@@ -8,7 +8,7 @@ use super::protocol;
 use super::record::Change;
 use super::state::ConsumerGroup;
 use super::tombstones::forget_group;
-use crate::coordinator::group::classic::{self, ClassicGroup, MemberId};
+use crate::coordinator::group::classic::{self, ClassicGroup, MemberId, State};
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::modern::{MemberEpochs, Partitions, hash, topic_names};
 use crate::coordinator::group::record::GroupRecord;
@@ -61,11 +61,19 @@ pub(super) fn upgraded(group: &ClassicGroup, cx: &Cx<'_, GroupConfigs>) -> Resul
     }
     let topics: BTreeSet<TopicName> =
         members.iter().flat_map(|(_, s, _)| s.names.iter()).cloned().collect_btree();
+    // A static member that returns with its old subscription does not raise the epoch, so a rebalance that is due would be lost and
+    // leave partitions without an owner. A hash that matches no topics makes the upgrading heartbeat compute a new target.
+    let is_assigned = |name: &TopicName| {
+        let topic = cx.cluster.topics().get(name);
+        topic.is_none_or(|topic| topic.iter().all(|(index, _)| taken.contains(&(topic.id, index))))
+    };
+    let is_settled = group.is(State::Stable) && topics.iter().all(is_assigned);
+    let metadata_hash = if is_settled { hash::group_hash(topics.iter(), cx.cluster) } else { 0 };
     let mut changes = Vec::with_capacity(3 * members.len() + 2);
     let wants =
         members.iter().map(|(id, subscription, _)| Change::Member(id.clone(), Some(subscription.clone())));
     changes.extend(wants);
-    changes.push(Change::Epoch(Some((epoch, hash::group_hash(topics.iter(), cx.cluster)))));
+    changes.push(Change::Epoch(Some((epoch, metadata_hash))));
     let targets = members.iter().map(|(id, _, has)| Change::Target(id.clone(), Some(has.partitions())));
     changes.extend(targets);
     changes.push(Change::TargetEpoch(Some((epoch, 0))));
