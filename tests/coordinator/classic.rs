@@ -377,3 +377,16 @@ fn an_upgrade_by_a_static_member_assigns_partitions_that_the_leader_has_not_seen
     let group = machine.hard.consumer("g").expect("a consumer group");
     assert_eq!(group.targets().values().flat_map(|target| target.iter()).count(), 4);
 }
+
+#[test]
+fn a_static_member_that_restarts_during_a_rebalance_is_not_fenced_by_the_next_coordinator() {
+    let mut machine = stable_pair();
+    leave(&mut machine, "b");
+    let (member, generation) = joined(&mut machine, static_join());
+    machine.restart();
+    machine.check();
+    assert_eq!(machine.hard.classic("g").expect("a classic group").leader.as_ref(), Some(&member));
+    let beat = Heartbeat { group: "g".into(), generation, member, instance_id: Some("i".into()) };
+    let (_, done) = machine.ask(Command::Heartbeat(beat));
+    assert_eq!(done.replies[0].1, Reply::Heartbeat(ErrorCode::IllegalGeneration));
+}

@@ -600,7 +600,14 @@ fn handle_join(
     let id = join.group.clone();
     match soft.live(hard, &id) {
         Some(mut group) => {
-            Step { timers: &mut soft.timers, cx, out }.join(&mut group, ticket, join);
+            let instance_id = join.instance_id.clone();
+            let mut step = Step { timers: &mut soft.timers, cx, out };
+            step.join(&mut group, ticket, join);
+            if step.out.records.is_empty()
+                && let (Some(stored), Some(instance_id)) = (hard.classic(&id), instance_id)
+            {
+                step.store_static_id(&group, stored, &instance_id);
+            }
             soft.put(group);
         }
         None if !join.member.is_empty() => {

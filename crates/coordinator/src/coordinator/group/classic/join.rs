@@ -9,6 +9,7 @@ use super::{Member, MemberId, State, Step};
 use crate::coordinator::group::command::{Join, Joined, Synced};
 use crate::coordinator::group::control::classic::is_revoking;
 use crate::coordinator::group::record::GroupRecord;
+use crate::coordinator::group::state::ClassicMetadata;
 use crate::coordinator::shard::Ticket;
 use crate::schema::messages::describe_group_activity::RebalanceCause;
 use crate::types::ErrorCode;
@@ -47,6 +48,28 @@ impl Step<'_, '_> {
                 self.add_pending(group, id.clone(), join.session_timeout_ms);
                 self.joined(ticket, refuse(ErrorCode::MemberIdRequired, &id));
             }
+        }
+    }
+
+    /// Writes the current id of a static member into the `stored` generation, if that still has an earlier one. A failover or a
+    /// failed append returns the group to that generation, which would fence the member. Clients treat that error as fatal.
+    pub(in super::super) fn store_static_id(
+        &mut self,
+        group: &ClassicGroup,
+        stored: &ClassicMetadata,
+        instance_id: &str,
+    ) {
+        let Some(id) = group.static_member(instance_id) else { return };
+        let at = stored.members.iter().position(|it| it.instance_id.as_deref() == Some(instance_id));
+        let Some(at) = at.filter(|&at| stored.members[at].id != *id) else { return };
+        let mut metadata = stored.clone();
+        if stored.leader.as_ref() == Some(&stored.members[at].id) {
+            metadata.leader = Some(id.clone());
+        }
+        metadata.members[at].id = id.clone();
+        let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
+        if self.is_writable(&record) {
+            self.out.records.push(record);
         }
     }
 
