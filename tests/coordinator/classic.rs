@@ -390,3 +390,19 @@ fn a_static_member_that_restarts_during_a_rebalance_is_not_fenced_by_the_next_co
     let (_, done) = machine.ask(Command::Heartbeat(beat));
     assert_eq!(done.replies[0].1, Reply::Heartbeat(ErrorCode::IllegalGeneration));
 }
+
+#[test]
+fn a_static_member_that_restarts_with_other_topics_starts_a_rebalance() {
+    for (topics, expected) in
+        [(&["foo"][..], ErrorCode::None), (&["foo", "bar"][..], ErrorCode::RebalanceInProgress)]
+    {
+        let mut machine = stable_pair();
+        let protocols = vec![Protocol { name: "range".into(), metadata: subscription(topics, None) }];
+        machine.ask(Command::Join(Join { protocols, ..static_join() }));
+        machine.check();
+        let beat =
+            Heartbeat { group: "g".into(), generation: 1, member: member(&machine, "b"), instance_id: None };
+        let (_, done) = machine.ask(Command::Heartbeat(beat));
+        assert_eq!(done.replies[0].1, Reply::Heartbeat(expected), "{topics:?}");
+    }
+}

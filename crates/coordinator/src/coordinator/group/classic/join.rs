@@ -160,6 +160,8 @@ impl Step<'_, '_> {
         id: MemberId,
     ) {
         let leader_before = group.leader_or_empty();
+        let has_other_topics =
+            group.is_of_consumers() && group.member(old).is_some_and(|member| changes_topics(member, &join));
         if let Some(parked) = group.take_join(old) {
             self.joined(parked, Joined::error(ErrorCode::FencedInstanceId, old.clone()));
         }
@@ -173,8 +175,8 @@ impl Step<'_, '_> {
         }
         group.update(&id, join.protocols, join.rebalance_timeout_ms, join.session_timeout_ms);
         self.touch(group, &id);
-        // Nothing changes for the others if the protocol stays: the generation and its assignment stand.
-        if group.is(State::Stable) && group.choose_protocol() == group.protocol {
+        // Nothing changes for the others if the protocol and the topics stay: the generation and its assignment stand.
+        if group.is(State::Stable) && !has_other_topics && group.choose_protocol() == group.protocol {
             let metadata = group.to_metadata_as_is();
             let record = GroupRecord::Group { group: group.id.clone(), metadata: Some(metadata) };
             if self.is_writable(&record) {
@@ -195,7 +197,12 @@ impl Step<'_, '_> {
         match group.state() {
             // In the sync phase the leader may be assigning to the old id already.
             State::Stable | State::CompletingRebalance => {
-                group.record_cause(RebalanceCause::MemberJoined, Some(&id), self.cx.now);
+                let cause = if has_other_topics {
+                    RebalanceCause::SubscriptionChanged
+                } else {
+                    RebalanceCause::MemberJoined
+                };
+                group.record_cause(cause, Some(&id), self.cx.now);
                 self.prepare_rebalance(group, &format!("member {id} replaces static member {old}"));
             }
             State::PreparingRebalance | State::Empty => self.complete_join_if_all_came(group),
@@ -203,15 +210,20 @@ impl Step<'_, '_> {
     }
 }
 
-/// Why a member of the current generation joins again, as far as its metadata shows.
-fn rejoin_cause(group: &ClassicGroup, join: &Join) -> RebalanceCause {
-    let member = group.member(&join.member).filter(|_| group.is_of_consumers());
-    let Some(member) = member else { return RebalanceCause::MemberRejoined };
+/// True if a consumer subscribes to other topics in `join` than it did before.
+fn changes_topics(member: &Member, join: &Join) -> bool {
     let [before, after] = [&member.protocols, &join.protocols].map(|protocols| {
         let topics = protocols.first().and_then(|protocol| subscribed_topics(&protocol.metadata));
         topics.map(std::collections::BTreeSet::from_iter)
     });
-    if before != after {
+    before != after
+}
+
+/// Why a member of the current generation joins again, as far as its metadata shows.
+fn rejoin_cause(group: &ClassicGroup, join: &Join) -> RebalanceCause {
+    let member = group.member(&join.member).filter(|_| group.is_of_consumers());
+    let Some(member) = member else { return RebalanceCause::MemberRejoined };
+    if changes_topics(member, join) {
         RebalanceCause::SubscriptionChanged
     } else if is_revoking(member) {
         RebalanceCause::PartitionsRevoked
