@@ -202,6 +202,7 @@ impl Comparison<'_> {
         }
         self.settings(&format!("/config/{encoded}?defaultToGlobal=true"), of_registry).await;
         self.mode(Some(name), of_registry).await;
+        self.next_version(name).await;
         for version in old.intersection(&new) {
             self.place.version = Some(*version);
             if self.has_stopped() {
@@ -258,6 +259,28 @@ impl Comparison<'_> {
             self.compare("mode", &difference.1, &difference.2);
         }
         Some(difference)
+    }
+
+    /// A registry serves and finds a stored text even if it cannot parse it, but then accepts no next version. The latest version
+    /// stands in for that next one.
+    async fn next_version(&mut self, name: &str) {
+        let check = "next version";
+        let latest = match if_found(self.new.version(name, None).await) {
+            Ok(Some(latest)) => latest.document,
+            Ok(None) => return,
+            Err(error) => return self.failed(check, "new", &error),
+        };
+        let rejection = match self.new.incompatibilities(name, &latest, None).await {
+            Ok(messages) if messages.is_empty() => return,
+            Ok(messages) => messages.join(", "),
+            Err(error) if is_verdict(&error) => error.to_string(),
+            Err(error) => return self.failed(check, "new", &error),
+        };
+        match self.old.incompatibilities(name, &latest, None).await {
+            Ok(messages) if messages.is_empty() => self.differ(check, "compatible", &rejection),
+            Err(error) if !is_verdict(&error) => self.failed(check, "old", &error),
+            _ => {}
+        }
     }
 
     async fn version(&mut self, name: &str, encoded: &str, version: i32) {

@@ -34,12 +34,14 @@ impl Transport for MockRegistry {
         path: &'a str,
         _: &'a str,
     ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
+        let is_compatibility_test = path.starts_with("/compatibility/");
         assert!(
-            method == "GET" || method == "POST" && !path.contains("/versions"),
+            method == "GET" || method == "POST" && (is_compatibility_test || !path.contains("/versions")),
             "{method} {path} may write"
         );
         let usual = match path {
             "/subjects?deleted=true&offset=0" => json!(["a"]),
+            _ if is_compatibility_test => json!({"is_compatible": true}),
             _ if path.starts_with("/subjects?") => json!(["b"]),
             _ if path.contains("/versions?") => json!([1]),
             _ if path.starts_with("/config") => json!({"compatibilityLevel": "FULL"}),
@@ -125,4 +127,17 @@ async fn a_failure_or_an_empty_registry_is_not_agreement() {
     let down: Override =
         |path| error(50001).filter(|_| path.starts_with("/schemas") || path.starts_with("/subjects/a?"));
     assert_eq!(findings(|_| None, down).await.last().unwrap(), "?b subjects");
+}
+
+#[tokio::test]
+async fn a_subject_that_gets_a_next_version_only_in_the_old_registry_is_reported() {
+    let too_deep: Override = |path| error(42209).filter(|_| path.starts_with("/compatibility/subjects/b/"));
+    let incompatible: Override =
+        |path| path.starts_with("/compatibility/subjects/b/").then(|| (200, json!({"is_compatible": false})));
+    let denied: Override = |path| error(40301).filter(|_| path.starts_with("/compatibility/subjects/b/"));
+    for new in [too_deep, incompatible] {
+        assert_eq!(findings(|_| None, new).await, ["b next version"]);
+        assert_eq!(findings(denied, new).await, ["?b next version"]);
+        assert!(findings(new, new).await.is_empty());
+    }
 }
