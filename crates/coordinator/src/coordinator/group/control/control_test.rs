@@ -340,11 +340,16 @@ fn a_resume_moves_an_offset_that_retention_has_passed_and_warns() {
 }
 
 #[test]
-fn a_hold_does_not_override_the_first_offset_of_an_open_transaction() {
-    let mut shard = TestShard::new();
-    shard.beat(heartbeat("m", 0, &[]));
-    shard.commit_as(Some(PRODUCER), "m", 2, 70).unwrap();
-    shard.control(Hold);
-    GroupShard::replay(&mut shard.hard, 1000, Entry::EndTxn { producer: PRODUCER, committed: true });
-    assert_eq!(offsets(&shard), [70, 0]);
+fn a_hold_waits_for_the_transaction_that_has_the_first_offset_of_a_partition() {
+    for (committed, expected) in [(true, 70), (false, 30)] {
+        let mut shard = TestShard::new();
+        shard.start = start(0, 30);
+        shard.beat(heartbeat("m", 0, &[]));
+        shard.commit_as(Some(PRODUCER), "m", 2, 70).unwrap();
+        assert_eq!(shard.control_as(TOKEN, Hold, 0).unwrap_err().error, ErrorCode::UnstableOffsetCommit);
+        assert!(!shard.hard.is_held("g"));
+        GroupShard::replay(&mut shard.hard, 1000, Entry::EndTxn { producer: PRODUCER, committed });
+        shard.control(Hold);
+        assert_eq!(offsets(&shard), [expected, 30]);
+    }
 }

@@ -70,6 +70,17 @@ pub(super) fn subscribed_partitions(
     cx: &Cx<'_, GroupConfigs>,
     id: &GroupId,
 ) -> Vec<SurveyedPartition> {
+    let mut partitions = all_subscribed_partitions(hard, soft, cx, id);
+    partitions.retain(|it| !hard.has_pending(id, &it.topic, it.index));
+    partitions
+}
+
+fn all_subscribed_partitions(
+    hard: &Hard,
+    soft: &Soft,
+    cx: &Cx<'_, GroupConfigs>,
+    id: &GroupId,
+) -> Vec<SurveyedPartition> {
     // The source decides the offsets of a group that a mirror holds.
     if hard.holding_mirror(id).is_some() {
         return Vec::new();
@@ -100,8 +111,7 @@ pub(super) fn subscribed_partitions(
     for topic in names.iter().filter_map(|name| topics.get(name)) {
         let is_valid =
             |it: &&CommittedOffset| it.offset >= 0 && (it.topic_id.is_nil() || it.topic_id == topic.id);
-        for (index, partition) in topic.iter().filter(|(index, _)| !hard.has_pending(id, &topic.name, *index))
-        {
+        for (index, partition) in topic.iter() {
             partitions.push(SurveyedPartition {
                 topic: topic.name.clone(),
                 topic_id: topic.id,
@@ -117,6 +127,26 @@ pub(super) fn subscribed_partitions(
 
 fn records_max(id: &GroupId) -> usize {
     RECORDS_BYTES_MAX / (id.len() + RECORD_BYTES)
+}
+
+/// Rejects a hold while the only offset of a partition is in an open transaction. A stored offset would override it, and without one an
+/// abort would leave the partition to `auto.offset.reset`. Clients retry this error.
+pub(super) fn check_open_transactions(
+    hard: &Hard,
+    soft: &Soft,
+    cx: &Cx<'_, GroupConfigs>,
+    id: &GroupId,
+) -> Result<(), Refusal> {
+    let partitions = all_subscribed_partitions(hard, soft, cx, id);
+    let undecided =
+        partitions.iter().find(|it| it.committed.is_none() && hard.has_pending(id, &it.topic, it.index));
+    let Some(it) = undecided else { return Ok(()) };
+    let message = format!(
+        "Cannot pause or seek the group: its only offset for {}-{} is in an open transaction, so it could skip records. Nothing was \
+         changed. Try again when the transaction has ended",
+        it.topic, it.index
+    );
+    Err(Refusal::new(ErrorCode::UnstableOffsetCommit, message))
 }
 
 /// Rejects a hold unless every partition can get an offset.

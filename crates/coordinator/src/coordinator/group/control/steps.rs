@@ -83,6 +83,7 @@ pub fn handle(
         ControlAction::Hold if was_paused || own.is_some() => {}
         ControlAction::Hold => {
             steering.check_available()?;
+            positions::check_open_transactions(hard, steering.soft, steering.cx, &id)?;
             let partitions = positions::subscribed_partitions(hard, steering.soft, steering.cx, &id);
             positions::check(&id, &partitions, &starts)?;
             outcome.warnings =
