@@ -19,6 +19,8 @@ use crate::telemetry::text::shortened;
 /// Each of these requests has been retried for seconds, so a registry that is down would otherwise take hours.
 const CONSECUTIVE_OUTAGES_MAX: usize = 3;
 const LISTED_MAX: usize = 1_000_000;
+/// Ids can be sparse, so unlisted ones are tried only this far from a listed one.
+const UNLISTED_ID_DISTANCE_MAX: i32 = 50;
 const VALUE_BYTES_MAX: usize = 300;
 /// The settings that decide look-ups and registrations, with the value that a missing one has.
 const SETTINGS: [(&str, &str); 12] = [
@@ -79,8 +81,8 @@ pub async fn check_takeover(
     progress: &dyn Fn(usize, usize),
 ) -> Result<TakeoverReport, AdminError> {
     let (old_subjects, new_subjects) = (subjects(old, context).await?, subjects(new, context).await?);
-    let mut check =
-        Comparison { old, new, report: TakeoverReport::default(), place: Place::default(), outages: 0 };
+    let (report, place, listed_ids) = (TakeoverReport::default(), Place::default(), BTreeSet::new());
+    let mut check = Comparison { old, new, report, place, outages: 0, listed_ids };
     if old_subjects.is_empty() {
         check.unchecked(
             "subjects",
@@ -103,6 +105,10 @@ pub async fn check_takeover(
         } else {
             check.differ("subject", "not found", "found");
         }
+    }
+    // After a finding, some listed ids may not have been read.
+    if check.report.differences.is_empty() && check.report.unchecked.is_empty() {
+        check.unlisted_ids().await;
     }
     let report = check.report;
     Ok(TakeoverReport { safe: report.differences.is_empty() && report.unchecked.is_empty(), ..report })
@@ -179,6 +185,8 @@ struct Comparison<'a> {
     place: Place,
     /// The latest requests that found a registry unavailable.
     outages: usize,
+    /// The ids of the compared versions of the default context.
+    listed_ids: BTreeSet<i32>,
 }
 
 impl Comparison<'_> {
@@ -298,7 +306,10 @@ impl Comparison<'_> {
             return;
         }
         let mut reads = vec![("id with subject", format!("/schemas/ids/{id}?subject={encoded}"))];
-        reads.extend(subject::context(name).is_empty().then(|| ("id", format!("/schemas/ids/{id}"))));
+        if subject::context(name).is_empty() {
+            reads.push(("id", format!("/schemas/ids/{id}")));
+            self.listed_ids.insert(id);
+        }
         let guid = entry.guid.as_deref().and_then(|it| segment(it).ok());
         reads.extend(guid.map(|guid| ("GUID", format!("/schemas/guids/{guid}"))));
         for (check, path) in reads {
@@ -325,6 +336,33 @@ impl Comparison<'_> {
         {
             let request = json!({"schemaType": plain_request["schemaType"], "schema": printed["schema"], "references": references});
             self.look_up(&format!("look-up of {check}"), encoded, &request).await;
+        }
+    }
+
+    /// A registry that ignores `deleted=true` lists no soft-deleted version, but still serves its id to the consumers of older records.
+    async fn unlisted_ids(&mut self) {
+        self.place = Place::default();
+        let mut ids = BTreeSet::new();
+        for id in &self.listed_ids {
+            let first = id.saturating_sub(UNLISTED_ID_DISTANCE_MAX).max(0);
+            let near = first..=id.saturating_add(UNLISTED_ID_DISTANCE_MAX);
+            ids.extend(near.filter(|it| !self.listed_ids.contains(it)));
+        }
+        for id in ids {
+            let (check, path) = (format!("unlisted id {id}"), format!("/schemas/ids/{id}"));
+            match self.old.call("GET", &path, "").await {
+                Ok(_) => {
+                    if let Some((old, new)) = self.ask(&check, &path, None, true).await {
+                        self.compare_entries(&check, "", &old, &new).await;
+                    }
+                }
+                // The id is unknown, or belongs to a subject that the user may not list.
+                Err(AdminError::Kafka(_)) => {}
+                Err(error) => self.failed(&check, "old", &error),
+            }
+            if !self.report.unchecked.is_empty() {
+                return;
+            }
         }
     }
 

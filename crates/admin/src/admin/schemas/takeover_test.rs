@@ -141,3 +141,15 @@ async fn a_subject_that_gets_a_next_version_only_in_the_old_registry_is_reported
         assert!(findings(new, new).await.is_empty());
     }
 }
+
+#[tokio::test]
+async fn an_id_that_the_old_registry_serves_without_listing_it_is_compared() {
+    let missing: Override = |path| error(40403).filter(|_| path == "/schemas/ids/6");
+    assert_eq!(findings(|_| None, missing).await, ["- unlisted id 6"]);
+    assert!(findings(missing, missing).await.is_empty());
+    let reused: Override =
+        |path| entry_with("schema", json!(r#""int""#)).filter(|_| path == "/schemas/ids/8");
+    assert_eq!(findings(|_| None, reused).await, ["- unlisted id 8: schema"]);
+    let down: Override = |path| error(50001).filter(|_| path == "/schemas/ids/6");
+    assert_eq!(findings(down, |_| None).await, ["?- unlisted id 6"]);
+}
