@@ -36,6 +36,11 @@ def test_the_topic_is_protected_and_health_reports_harmful_changes(ends):
     assert "SCHEMAS_TOPIC_MISCONFIGURED" not in cli("cluster health")
     assert "Order" in registry.get("/schemas/ids/1")["schema"]
 
+    # The restarted broker gets no registry request.
+    node.kill()
+    node.start()
+    until("health still reports the deletion", lambda: "SCHEMA_REGISTRY_UNAVAILABLE" in cli("cluster health"), every=0.5)
+
 
 def test_skipped_records_are_reported_and_keep_their_ids(ends):
     def cli(*args, stdin=""):

@@ -64,7 +64,7 @@ pub struct RegistryStatus {
     pub is_started: bool,
     pub is_leader: bool,
     pub next_offset: Offset,
-    /// Why the reader fails, once that has lasted longer than a failover.
+    /// Why the reader fails, once that has lasted longer than a failover, or that `_schemas` awaits a restore.
     pub error: Option<String>,
     /// Commands that clients sent to this broker, and that succeeded.
     pub writes: u64,
@@ -156,7 +156,7 @@ impl SchemaRegistry {
             is_started: self.reader.is_started(),
             is_leader: self.cluster.leader().is_some_and(|it| it.node == self.cluster.config.node_id),
             next_offset: progress.next_offset,
-            error: progress.lasting_error().map(ToString::to_string),
+            error: progress.lasting_error().map(ToString::to_string).or_else(|| self.unread_deletion()),
             writes: self.submissions.succeeded.get(),
             failed_writes: self.submissions.failed.get(),
             reloads: progress.reloads,

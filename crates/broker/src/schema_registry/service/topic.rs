@@ -121,6 +121,15 @@ impl RegistryCluster {
 }
 
 impl SchemaRegistry {
+    /// A restorable deletion that no reader reports, as after a restart. Clients cache their schemas,
+    /// so the grace period could end before the first request.
+    pub(super) fn unread_deletion(&self) -> Option<String> {
+        if self.reader.is_started() || !self.cluster.accepts_writes {
+            return None;
+        }
+        self.cluster.check_not_awaiting_restore().err().map(|error| error.message)
+    }
+
     /// Why the topic's settings prevent writes. Only its leader reports that, and only if it has a listener.
     pub(crate) fn misconfiguration(&self) -> Option<String> {
         let cluster = &self.cluster;
