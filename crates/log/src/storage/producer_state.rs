@@ -410,6 +410,15 @@ impl ProducerState {
         }
     }
 
+    /// Notes that `txn` is still open, in a state that knows nothing else of its producer.
+    pub(super) fn reopen(&mut self, txn: &AbortedTxn) {
+        let entry = self.producers.entry(txn.producer_id).or_insert_with(ProducerEntry::new);
+        if entry.current_txn_first_offset.is_none() {
+            entry.current_txn_first_offset = Some(txn.first_offset);
+            self.ongoing.insert(txn.first_offset);
+        }
+    }
+
     fn apply_data(&mut self, header: BatchHeader<'_>, now: Ms) {
         let id = header.producer_id();
         let entry = self.producers.entry(id).or_insert_with(ProducerEntry::new);

@@ -32,7 +32,7 @@ use crate::storage::files::MOVED;
 use crate::storage::log::state::LEADER_EPOCHS;
 use crate::storage::log::{AppendError, Log, RemovedSegments};
 use crate::storage::producer_state::ProducerState;
-use crate::storage::recovery::producers::read_snapshot;
+use crate::storage::recovery::producers::producers_at_base;
 use crate::storage::slice::FileSlice;
 use crate::types::{Ms, Offset, TopicPartition};
 
@@ -103,8 +103,8 @@ impl<'a> Mover<'a> {
         let first = log.segments().get(log.segments().floor(start)).map_or(start, |segment| segment.base);
         let cut = cut.min(end);
         let begins_with = if copied.min(cut) < first {
-            let known = read_snapshot(log.dir().files(), first);
-            let mut producers = log.after(known)?.unwrap_or_else(|| ProducerState::new(first));
+            let known = producers_at_base(log.dir().files(), log.offsets(), log.segments(), first);
+            let mut producers = log.after(known)?;
             if log.offsets().is_tiered() {
                 EvictedBatches::below(log.producers(), first).add_to(&mut producers);
             }

@@ -13,7 +13,7 @@ use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::Log;
 use crate::storage::log::state::LogPath;
 use crate::storage::producer_state::ProducerState;
-use crate::storage::recovery::producers::read_snapshot;
+use crate::storage::recovery::producers::producers_at_base;
 use crate::storage::retention::SegmentInfo;
 use crate::types::{Ms, Offset};
 
@@ -217,8 +217,8 @@ impl<'a> LocalTier<'a> {
         log.ready()?;
         let segment = log.segments().get(log.segments().floor(offset));
         let offset = segment.map_or(log.offsets().local_start(), |segment| segment.base);
-        let snapshot = read_snapshot(log.dir().files(), offset);
-        let mut producers = log.after(snapshot)?.unwrap_or_else(|| ProducerState::new(offset));
+        let snapshot = producers_at_base(log.dir().files(), log.offsets(), log.segments(), offset);
+        let mut producers = log.after(snapshot)?;
         EvictedBatches::below(log.producers(), offset).add_to(&mut producers);
         let mut epochs = log.epochs().clone();
         epochs.truncate_from_end(offset);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::*;
 use crate::sim::disk::SimDisk;
 use crate::storage::ExportJob;
+use crate::storage::files::SNAPSHOT;
 use crate::storage::manager::{Manager, ManagerConfig};
 use crate::storage::validate::{AppendOrigin, validate};
 use crate::storage::{AbortedTxn, AppendBy, LogConfig};
@@ -237,6 +238,26 @@ fn the_last_five_batches_of_a_producer_outlive_their_segments() {
     assert_eq!(retained(&follower), expected);
     drop((manager, follower));
     assert_eq!(retained(&restarted(&follower_disk).1), expected);
+}
+
+#[test]
+fn an_evicted_transaction_stays_aborted_without_the_producer_snapshot() {
+    let all = bases(&filled(&SimDisk::new(), TRANSACTIONS).1);
+    let count = all.iter().position(|base| base % 2 == 1).expect("a segment begins with a marker");
+    let (disk, marker) = (SimDisk::new(), all[count]);
+    let (manager, mut log) = filled(&disk, (marker as i32 + 1) / 2);
+    evict(&mut log, count).unwrap();
+    assert_eq!(bases(&log), [marker]);
+    let files = log.dir().files();
+    for at in files.list(SNAPSHOT).unwrap() {
+        files.remove(at, SNAPSHOT).unwrap();
+    }
+    let for_follower = log.local_tier().local_start_at(0).unwrap().producers;
+    assert_eq!(for_follower.first_undecided_offset(), Some(marker - 1));
+    drop((manager, log));
+    disk.kill();
+    let (_manager, mut log) = open(&disk);
+    assert_intact(&mut log, "after the recovery");
 }
 
 #[test]

@@ -64,7 +64,10 @@ pub(in crate::storage) fn replay(
     }
     let snapshot_in_segment =
         used.filter(|&at| segments.get(segments.floor(at)).is_some_and(|s| s.base < at));
-    let mut state = newest.unwrap_or_else(|| ProducerState::new(segments.first_base().unwrap_or(end)));
+    let mut state = match newest {
+        Some(state) => state,
+        None => from_txn_indexes(files, offsets, segments, segments.first_base().unwrap_or(end))?,
+    };
     let from = state.end_offset();
     let interval = config.index_interval_bytes;
     recall_batches(files, segments, interval, &mut state);
@@ -157,6 +160,42 @@ pub(in crate::storage) fn producers_at(
         }
     }
     Ok(producers)
+}
+
+/// The state of the producers at the segment that begins at `base`, for a copy of the log that starts there. Blocks.
+pub(in crate::storage) fn producers_at_base(
+    files: Files<'_>,
+    offsets: &LogOffsets,
+    segments: &Segments,
+    base: Offset,
+) -> Result<ProducerState, StorageError> {
+    read_snapshot(files, base)?.map_or_else(|| from_txn_indexes(files, offsets, segments, base), Ok)
+}
+
+/// Stands in for a lost snapshot at `base`. A transaction can have its records in remote storage and its abort marker on the disk. A replay
+/// that does not know of it leaves it out of the transaction index, and `read_committed` consumers would receive its records.
+fn from_txn_indexes(
+    files: Files<'_>,
+    offsets: &LogOffsets,
+    segments: &Segments,
+    base: Offset,
+) -> Result<ProducerState, StorageError> {
+    let mut state = ProducerState::new(base);
+    if !offsets.is_tiered() || base <= offsets.log_start() {
+        return Ok(state);
+    }
+    for segment in segments.iter().filter(|segment| segment.base >= base) {
+        // The log's own lists stay unread, because recovery syncs those.
+        let mut segment = Segment::found(segment.base, segment.size, 0);
+        if segment.aborted.load(files)? {
+            for txn in segment.aborted.all() {
+                if txn.first_offset < base && base <= txn.last_offset {
+                    state.reopen(txn);
+                }
+            }
+        }
+    }
+    Ok(state)
 }
 
 /// What the snapshot at `at` says; `None` if it is not there or cannot be used.
