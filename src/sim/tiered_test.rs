@@ -554,8 +554,24 @@ fn an_empty_follower_can_skip_all_uploaded_segments() {
         rig.create(&[1], &[]).await;
         rig.produce(10).await;
         rig.until_offset(LATEST_TIERED, 8).await;
+        rig.until_healthy(1).await;
         rig.elect(2).await;
         assert_eq!((rig.local_segments(1), rig.local_segments(2)), (vec![0, 3, 6, 9], vec![9]));
+        rig.assert_log(0..10).await;
+    });
+}
+
+#[test]
+fn an_empty_follower_copies_the_uploaded_segments_while_the_store_fails() {
+    with_tiering(&["follower.fetch.last.tiered.offset.enable=true"], async |rig| {
+        rig.create(&[1], &[]).await;
+        rig.produce(10).await;
+        rig.until_offset(LATEST_TIERED, 8).await;
+        rig.until_healthy(1).await;
+        rig.inject(None, "", Effect::Fail);
+        rig.until_problem(1, "").await;
+        rig.reassign("t", &[2]).await;
+        assert_eq!(rig.local_segments(2).first(), Some(&0));
         rig.assert_log(0..10).await;
     });
 }

@@ -22,7 +22,9 @@ impl ReplicaManager {
         // The follower's other partitions wait for the response, so it does not wait for newer metadata.
         let uploaded_to = || {
             let (remote, local) = (partition.remote()?, TieredPartition::new(&partition).local_state().ok()?);
-            Some(remote.uploaded_to(&remote.cached_view()?, &local))
+            // A reassignment deletes the local segments that the follower has skipped, and a failing store may not have them.
+            let view = remote.cached_view().filter(|_| !remote.tiering.has_problem_with(&remote.key))?;
+            Some(remote.uploaded_to(&view, &local))
         };
         let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
         let mut state = partition.lock_for_request()?;
