@@ -223,6 +223,30 @@ def test_a_name_that_is_not_utf8_fails_the_run(admin, tmp_path):
     assert "cher.yaml: its name is not UTF-8" in admin.run("apply", tmp_path, "--prune", "--dry-run", status=2).stderr
 
 
+def test_an_export_does_not_prune_what_its_author_cannot_see(admin, node):  # noqa: F811
+    def grant(**acl):
+        settle(admin, {"acls": [{"principal": "User:tenant", "operations": "All", **acl}]})
+
+    def scope():
+        done = tenant.run("export")
+        assert admin.run("apply", "-", "--prune", "--dry-run", stdin=done.stdout).stdout == "Nothing to change\n"
+        found = json.loads(tenant.run("export", "--json").stdout).get("scope")
+        assert ("may hide topics" in done.stderr) == (found is not None)
+        return found
+
+    apply(admin, {"users": [{"name": "tenant", "password": "x"}]})
+    settle(admin, {"topics": [{"name": "seen-a"}, {"name": "unseen-a"}]})
+    tenant = login(node, "tenant", "x")
+    assert scope() == {"topics": []}
+    grant(topic="seen-", patternType="prefixed")
+    grant(cluster=True, operations="Describe")
+    assert scope() == {"topics": ["seen-a"]}
+    grant(topic="*")
+    assert scope() is None
+    grant(topic="unseen-", patternType="prefixed", permission="deny")
+    assert "unseen-a" not in scope()["topics"]
+
+
 def test_the_console_shows_the_same_warnings(secured):  # noqa: F811
     browser = logged_in(secured.node(2), "admin")
     acl = {"principal": "user:a", "permission": "DENY", "operation": "ALL", "type": "TOPIC", "name": "a", "pattern": "LITERAL", "host": "*"}

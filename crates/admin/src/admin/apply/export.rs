@@ -10,13 +10,19 @@ use super::manifest::{ENTITY_KEYS, RESOURCE_KEYS, is_principal};
 use super::prune;
 use crate::admin::acls::{self, Acl, supported_operations};
 use crate::admin::configs::{self, ConfigKind};
+use crate::admin::items::has_code;
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::{AdminClient, AdminError, KafkaError, doubts, topics, users};
 use crate::security::acl::HostRange;
 use crate::types::ErrorCode;
 
+/// The longest name of a topic.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+const PROBES_PER_REQUEST: usize = 1000;
+
 /// The keys that come first in the YAML form, in this order. The others follow alphabetically, and `config` is last.
-const FIRST_KEYS: [&str; 12] = [
+const FIRST_KEYS: [&str; 13] = [
+    "scope",
     "topics",
     "users",
     "acls",
@@ -47,10 +53,22 @@ impl Export {
     pub async fn read(client: &AdminClient, includes_internal: bool) -> Result<Export, AdminError> {
         let mut export = Export::default();
         let topics = export.topics(client, includes_internal).await?;
-        export.sections.insert("topics".to_owned(), topics);
+        let listed = acls::list(client, &[]).await;
+        let is_complete = match &listed {
+            Ok(all) => may_describe_every_topic(client, all).await?,
+            Err(_) => has_code(&listed, ErrorCode::SecurityDisabled),
+        };
+        if !is_complete {
+            // Without a scope, --prune by a user with more permissions would delete the hidden topics.
+            let names: Vec<Value> = topics.iter().map(|it| it["name"].clone()).collect();
+            export.sections.insert("scope".to_owned(), json!({ "topics": names }));
+            let why = "ACLs may hide topics from this user, so the file has a scope that limits --prune to the topics that it lists";
+            export.omissions.push(why.to_owned());
+        }
+        export.sections.insert("topics".to_owned(), topics.into());
         let users = users::list(client, &[]).await.and_then(|all| all.iter().map(user).collect());
         export.add("users", users)?;
-        export.add("acls", acls::list(client, &[]).await.and_then(|all| acl_entries(&all)))?;
+        export.add("acls", listed.and_then(|all| acl_entries(&all)))?;
         let quotas = quotas::list(client, &QuotaEntity::new(), &[], false).await;
         export.add(
             "quotas",
@@ -76,7 +94,11 @@ impl Export {
         Ok(())
     }
 
-    async fn topics(&mut self, client: &AdminClient, includes_internal: bool) -> Result<Value, AdminError> {
+    async fn topics(
+        &mut self,
+        client: &AdminClient,
+        includes_internal: bool,
+    ) -> Result<Vec<Value>, AdminError> {
         let mut all = topics::describe(client, None).await?;
         all.retain(|it| !it.is_internal);
         let count = all.len();
@@ -109,7 +131,7 @@ impl Export {
             }
             entries.push(entry);
         }
-        Ok(entries.into())
+        Ok(entries)
     }
 
     pub fn to_yaml(&self) -> String {
@@ -117,6 +139,26 @@ impl Export {
         write_map(&mut text, &self.sections, "", "");
         text
     }
+}
+
+/// A list of all topics omits the denied ones without an error, but a request by name is rejected even if the topic does not exist.
+async fn may_describe_every_topic(client: &AdminClient, all: &BTreeSet<Acl>) -> Result<bool, AdminError> {
+    // A name that ends with ~ is invalid, so it stands for the topics that only its prefix or a wildcard matches.
+    let mut names = BTreeSet::from(["~".to_owned()]);
+    for Acl { pattern, .. } in all {
+        if pattern.resource_type == "TOPIC" && pattern.name.len() <= TOPIC_NAME_BYTES_MAX {
+            let end = if pattern.pattern_type == "PREFIXED" { "~" } else { "" };
+            names.insert(format!("{}{end}", pattern.name));
+        }
+    }
+    let names: Vec<String> = names.into_iter().collect();
+    for chunk in names.chunks(PROBES_PER_REQUEST) {
+        let response = client.metadata(Some(chunk)).await?;
+        if response.topics.iter().any(|it| it.error_code == ErrorCode::TopicAuthorizationFailed.code()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn unsupported(what: &str) -> AdminError {
