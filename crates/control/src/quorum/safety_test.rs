@@ -748,3 +748,36 @@ fn only_a_transfer_from_the_current_leader_overrides_its_lease() {
         }
     });
 }
+
+#[test]
+fn a_broker_keeps_receiving_the_log_after_its_controller_fails_to_rejoin() {
+    for has_wrong_directory in [false, true] {
+        simulate(290..292, async |rng| {
+            let mut cluster = Cluster::started(3, rng).await;
+            cluster.wait_until_named().await;
+            let leader = cluster.leader().await;
+            let removed = cluster.followers(leader)[0];
+            let broker = RegisterBrokerRecord { broker_id: removed, broker_epoch: 1, ..Default::default() };
+            cluster.quorum(leader).propose_now(&[broker.into()]).await.unwrap();
+            let mut voter = as_voter(&cluster, removed);
+            let deadline = Instant::now() + PATIENCE;
+            cluster.quorum(leader).remove_voter(removed, voter.directory, deadline).await.unwrap();
+            let last = cluster.propose(leader, 1).await;
+            cluster.wait_for(&[removed], last).await;
+
+            cluster.cut.lock().insert(removed);
+            cluster.propose(leader, 2).await;
+            if has_wrong_directory {
+                voter.directory = Uuid::from_u128(9999);
+            }
+            let deadline = Instant::now() + Duration::from_secs(3);
+            let added = cluster.quorum(leader).add_voter(removed, voter, deadline).await;
+            assert_eq!(added, Err(VoterChangeError::Lagging(removed)));
+
+            cluster.cut.lock().clear();
+            let last = cluster.propose(leader, 1).await;
+            cluster.wait_for(&[removed], last).await;
+            assert!(!voter_ids(&cluster, leader).contains(&removed));
+        });
+    }
+}

@@ -77,21 +77,23 @@ impl Quorum {
         if part.is_voter(id) {
             return Err(VoterChangeError::Duplicate(id, part.voters_in_words()));
         }
-        let ids = BTreeSet::from([RaftId(id)]);
+        // A removed voter that is also a broker has no other source of metadata, so it must still receive the log if this fails.
+        let is_broker_too = self.image().brokers().get(id).is_some();
+        let learner = part.member(id).filter(|_| is_broker_too);
+        let is_same_learner = learner.as_ref() == Some(&voter);
         if part.member(id).is_some_and(|known| known != voter) {
             // Left over from a leader that did not come to an end with it.
-            part.change(ChangeMembers::RemoveNodes(ids.clone()), deadline).await?;
+            part.change(ChangeMembers::RemoveNodes(BTreeSet::from([RaftId(id)])), deadline).await?;
         }
         part.change(ChangeMembers::AddNodes(BTreeMap::from([(RaftId(id), voter)])), deadline).await?;
         if let Err(error) = part.until_caught_up(id, deadline).await {
-            if error != VoterChangeError::NotLeader {
-                // Its own time: what was asked for is over, and who will not vote is not to be sent entries for ever.
-                let soon = Instant::now() + NAMING_PAUSE;
-                if let Err(e) = part.change(ChangeMembers::RemoveNodes(ids), soon).await {
-                    tracing::warn!(
-                        "Controller {id} was not added as a voter, and still receives the metadata log: {e}"
-                    );
-                }
+            if error != VoterChangeError::NotLeader
+                && !is_same_learner
+                && let Err(e) = part.undo_addition(RaftId(id), learner).await
+            {
+                tracing::warn!(
+                    "Controller {id} was not added as a voter, and undoing the attempt failed: {e}"
+                );
             }
             return Err(error);
         }
@@ -278,6 +280,15 @@ impl VoterPart {
         deadline: Instant,
     ) -> Result<(), VoterChangeError> {
         VoterPart::until_committed(self.raft.change_membership(change, false), deadline).await
+    }
+
+    /// Stops replicating to a controller that did not catch up, and restores the learner that it replaced. The request's deadline has
+    /// passed, so each step has its own.
+    async fn undo_addition(&self, id: RaftId, replaced: Option<Voter>) -> Result<(), VoterChangeError> {
+        let soon = || Instant::now() + NAMING_PAUSE;
+        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), soon()).await?;
+        let Some(learner) = replaced else { return Ok(()) };
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, learner)])), soon()).await
     }
 
     /// Grants or revokes one controller's vote with a single log entry.
