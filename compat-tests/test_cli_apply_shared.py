@@ -217,6 +217,23 @@ def test_pruning_does_not_take_a_kustomize_patch_for_the_whole_resource(admin, t
     assert "kustomize" not in admin.run("apply", tmp_path, "--prune", "--dry-run").stderr
 
 
+def test_pruning_does_not_take_wrapped_resources_for_omitted(admin):
+    def run(wrapper, *flags, status=0):
+        text = "scope: {topics: wrapped-*}\ntopics: []\n---\n" + json.dumps({"apiVersion": "v1", **wrapper})
+        return admin.run("apply", "-", "--dry-run", *flags, stdin=text, status=status).stderr
+
+    topic = {"apiVersion": "kafka.strimzi.io/v1beta2", "kind": "KafkaTopic", "metadata": {"name": "wrapped-a"}}
+    for wrapper in (
+        {"kind": "Template", "objects": [None, topic]},
+        {"kind": "List", "items": [{"apiVersion": "v1", "kind": "List", "items": [topic]}]},
+        {"kind": "ConfigMap", "data": {"user.yaml": USER}},
+    ):
+        assert "inside a resource that is skipped" in run(wrapper, "--prune", status=2)
+        assert "Skipping a resource" in run(wrapper)
+    owner = {"apiVersion": "kafka.strimzi.io/v1beta2", "kind": "KafkaUser", "name": "shop"}
+    run({"kind": "Secret", "metadata": {"name": "shop", "ownerReferences": [owner]}}, "--prune")
+
+
 def test_a_name_that_is_not_utf8_fails_the_run(admin, tmp_path):
     (tmp_path / "a.yaml").write_text("scope: {topics: latin-*}\ntopics: []\n")
     (tmp_path / os.fsdecode(b"b\xfccher.yaml")).write_text("topics: [{name: latin-books}]\n")

@@ -42,6 +42,8 @@ pub struct Manifest {
     pub(super) acls: Option<BTreeMap<Acl, Position>>,
     pub(super) quotas: Option<Section<QuotaEntity, Section<String, f64>>>,
     pub(super) scope: Scope,
+    /// A KafkaTopic or KafkaUser inside a resource that is skipped. Pruning would take it for omitted.
+    pub(super) wrapped: Option<Position>,
     /// Doubtful values, and documents that are skipped.
     pub warnings: Vec<(Position, String)>,
 }

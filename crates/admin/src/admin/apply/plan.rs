@@ -59,6 +59,12 @@ pub struct Planner<'a> {
 impl Planner<'_> {
     /// Changes nothing. Only the sections of the manifest are described, so the caller needs no permission for the others.
     pub async fn plan(&self, manifest: &Manifest) -> Result<Plan, ApplyError> {
+        if let Some(at) = manifest.wrapped.filter(|_| self.prune) {
+            return Err(at.error(
+                "This KafkaTopic or KafkaUser is inside a resource that is skipped, so --prune could delete what it describes. \
+                 Render that resource first, as with `oc process`, or leave it out",
+            ));
+        }
         let (mut plan, login) = (Plan::default(), self.settings.username(self.env)?);
         let scope = &manifest.scope;
         if let Some(wanted) = &manifest.topics {

@@ -75,11 +75,15 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
             }
             "KafkaTopic" => read_topic(builder, resource)?,
             "KafkaUser" => read_user(builder, resource, &secrets, &mut other_names)?,
-            "Secret" => continue,
+            "Secret" => {
+                builder.manifest.wrapped = builder.manifest.wrapped.or_else(|| find_wrapped(resource));
+                continue;
+            }
             other if is_strimzi && !OTHER_KINDS.contains(&other) => {
                 return Err(kind.at.error("Unknown kind: use KafkaTopic or KafkaUser"));
             }
             other => {
+                builder.manifest.wrapped = builder.manifest.wrapped.or_else(|| find_wrapped(resource));
                 builder.manifest.warnings.push((resource.at, format!("Skipping a resource of kind {other}")));
                 continue;
             }
@@ -103,6 +107,24 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// Finds a KafkaTopic or KafkaUser at any depth, also as YAML in a text value. The parser has limited the depth.
+fn find_wrapped(node: &Node) -> Option<Position> {
+    let is_read = |kind: &str| matches!(kind, "KafkaTopic" | "KafkaUser");
+    if let Ok(text) = node.text() {
+        let mut kinds = text.lines().filter_map(|it| it.trim_start_matches([' ', '-']).strip_prefix("kind:"));
+        return kinds.any(|it| is_read(it.trim_matches([' ', '"', '\'']))).then_some(node.at);
+    }
+    if let Ok(entries) = node.entries() {
+        // An owner reference and a CustomResourceDefinition also name the kind, but without metadata beside it.
+        if text_at(node, &["kind"]).is_some_and(is_read) && node.get("metadata").is_some() {
+            return Some(node.at);
+        }
+        return entries.values().find_map(|(_, value)| find_wrapped(value));
+    }
+    // A null counts as a list of itself.
+    node.items().iter().filter(|it| !it.is_null()).find_map(find_wrapped)
 }
 
 /// Checks the keys of the resource. Returns `metadata.name`.
