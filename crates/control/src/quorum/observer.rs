@@ -276,15 +276,29 @@ impl Observer {
         }
     }
 
-    /// Whom to ask: who leads as far as is known, or else the next of those that are configured.
+    /// Whom to ask: who leads as far as is known, or else the next of [`Observer::candidates`].
     fn target(&mut self) -> Option<Peer> {
         let known = self.part.leader.lock().clone().map(|(_, host, port)| (host, port));
         let (host, port) = known.or_else(|| {
-            let place = self.bootstrap.get(self.next_bootstrap % self.bootstrap.len().max(1)).cloned();
+            let candidates = self.candidates();
+            let place = candidates.get(self.next_bootstrap % candidates.len().max(1)).cloned();
             self.next_bootstrap = self.next_bootstrap.wrapping_add(1);
             place
         })?;
         Some(Peer { host, port, lane: "metadata" })
+    }
+
+    /// The configured controllers, and the voters of the log, which may have replaced all of them.
+    ///
+    /// The log counts only once a configured controller has responded: a copied directory must not lead a broker to the original cluster.
+    fn candidates(&self) -> Vec<(Arc<str>, u16)> {
+        let mut candidates = self.bootstrap.clone();
+        let has_had_response = self.leadership.borrow().epoch > 0;
+        let Some(voters) = self.applier.voters().filter(|_| has_had_response) else { return candidates };
+        let unconfigured = voters.voter_ids().filter(|id| !self.config.voters.contains_key(&id.0));
+        let places = unconfigured.filter_map(|id| voters.get_node(&id)?.place());
+        candidates.extend(places.filter(|place| !self.bootstrap.contains(place)));
+        candidates
     }
 
     /// The connection to `peer`. It must reach the leader if that is the leader's endpoint.

@@ -781,3 +781,27 @@ fn a_broker_keeps_receiving_the_log_after_its_controller_fails_to_rejoin() {
         });
     }
 }
+
+#[test]
+fn an_observer_finds_the_leader_after_its_configured_controllers_are_removed() {
+    simulate(292..294, async |rng| {
+        let mut cluster = Cluster::started(5, rng).await;
+        cluster.wait_until_named().await;
+        let leader = cluster.leader().await;
+        cluster.observe(7, 7777).await;
+        let last = cluster.propose(leader, 1).await;
+        cluster.wait_for(&[7], last).await;
+        // These two are the observer's bootstrap servers.
+        for id in [1, 2] {
+            let (leader, directory) = (cluster.leader().await, cluster.machines[&id].directory);
+            cluster.quorum(leader).remove_voter(id, directory, Instant::now() + PATIENCE).await.unwrap();
+            cluster.stop(id).await;
+            cluster.voters.remove(&id);
+        }
+        let leader = cluster.leader().await;
+        cluster.crash(leader).await;
+        let next = cluster.leader().await;
+        let last = cluster.propose(next, 1).await;
+        cluster.wait_for(&[7], last).await;
+    });
+}
