@@ -103,7 +103,8 @@ fn describe_replica(
     activity: &mut ReplicaActivity,
 ) -> Result<(), ErrorCode> {
     activity.is_corrupt = state.damage.is_known();
-    activity.has_missing_files = state.log.get().and_then(|log| log.lost_first_segment()).is_some();
+    activity.has_missing_files =
+        state.log.has_missing_files() || state.log.get().and_then(|log| log.lost_first_segment()).is_some();
     activity.is_disk_full = partition.log_dir().is_full();
     activity.high_watermark = state.commit.high_watermark();
     (activity.throttles_followers, activity.is_throttled) =

@@ -210,7 +210,10 @@ impl ReplicaManager {
                             conditions.add(Code::LogFilesMissing, &detail);
                             continue;
                         }
-                        (state.damage.is_known(), matches!(*state.role(), Role::Offline))
+                        (
+                            state.damage.is_known() || state.log.has_missing_files(),
+                            matches!(*state.role(), Role::Offline),
+                        )
                     }
                 };
                 if is_corrupt {

@@ -14,7 +14,7 @@ use crate::types::{NodeId, TopicPartition};
 /// What the checks keep between two reports.
 #[derive(Default)]
 pub(in crate::replica) struct ConditionState {
-    /// Why a log could not be opened, unless the cause is corruption or an I/O error.
+    /// Why a log could not be opened or was deleted while open, unless the cause is corruption or an I/O error.
     pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
     pub(in crate::replica) hangs: HangNotices,
     pub(super) exits: ExitNotices,

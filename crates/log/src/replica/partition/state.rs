@@ -274,6 +274,8 @@ impl State {
     pub(in crate::replica) fn follow_again_if_damaged(&mut self, registration: &Registration, me: NodeId) {
         if matches!(self.role, Role::Offline)
             && self.is_log_damaged()
+            // A repair would use the deleted files, and fail the log directory. The next start fetches such a log again.
+            && !self.log.has_missing_files()
             && may_be_fetched_again(registration, me)
         {
             self.damage.found(0);

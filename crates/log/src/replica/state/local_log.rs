@@ -2,12 +2,14 @@
 //!
 //! Syncs run outside the partition's lock. Records that are appended during one are covered by the next.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::sync_schedule::SyncSchedule;
 use crate::config::topic::Durability;
 use crate::storage::dir::LogDir;
 use crate::storage::{Log, Round, StorageError, SyncDone, SyncJob, WriteMode};
+use crate::types::Offset;
 
 /// Owns the log, and ensures that at most one sync of it is queued or running.
 pub(in crate::replica) struct LocalLog {
@@ -16,6 +18,9 @@ pub(in crate::replica) struct LocalLog {
     schedule: SyncSchedule,
     /// The size of the log while it is not open, once a scrape has needed it.
     unopened_bytes: Option<u64>,
+    /// The log end offset when the active segment was last checked.
+    checked_end: Offset,
+    has_missing_files: bool,
 }
 
 /// What the caller has to do so that the log becomes durable.
@@ -41,7 +46,13 @@ pub(in crate::replica) struct SyncOutcome {
 
 impl LocalLog {
     pub(in crate::replica) fn new(log: Log) -> LocalLog {
-        LocalLog { log: Some(log), schedule: SyncSchedule::default(), unopened_bytes: None }
+        LocalLog {
+            log: Some(log),
+            schedule: SyncSchedule::default(),
+            unopened_bytes: None,
+            checked_end: 0,
+            has_missing_files: false,
+        }
     }
 
     pub(in crate::replica) fn get(&self) -> Option<&Log> {
@@ -68,6 +79,23 @@ impl LocalLog {
         // The log defers only while it is journaling, which a change to `replicated` durability ends under the same lock.
         log.set_write_mode(mode);
         log
+    }
+
+    /// [`Log::active_segment_file`] if the log end offset has moved since the last call.
+    pub(in crate::replica) fn take_written_segment(&mut self) -> Option<(PathBuf, u32)> {
+        let log = self.log.as_ref()?;
+        let end = log.log_end_offset();
+        if std::mem::replace(&mut self.checked_end, end) == end { None } else { log.active_segment_file() }
+    }
+
+    /// Takes the log offline, because files were deleted while it was open.
+    pub(in crate::replica) fn on_files_missing(&mut self, fault: &StorageError) {
+        self.expect_open().fail(fault);
+        self.has_missing_files = true;
+    }
+
+    pub(in crate::replica) fn has_missing_files(&self) -> bool {
+        self.has_missing_files && self.get().is_some_and(Log::is_offline)
     }
 
     /// Whether the log has unsynced records.
@@ -161,7 +189,13 @@ mod tests {
     use super::*;
 
     fn without_log() -> LocalLog {
-        LocalLog { log: None, schedule: SyncSchedule::default(), unopened_bytes: None }
+        LocalLog {
+            log: None,
+            schedule: SyncSchedule::default(),
+            unopened_bytes: None,
+            checked_end: 0,
+            has_missing_files: false,
+        }
     }
 
     #[test]

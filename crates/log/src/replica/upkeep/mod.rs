@@ -7,7 +7,7 @@
 //! - `verification` checks batches before they are served.
 //! - `tail_recovery` restores a truncated log from other replicas before it leads; `successor` hands the lead over if the log is corrupt.
 //! - `moves` takes replicas to other log directories; `assignments` tells the controller which they lie in.
-//! - `indexes` rebuilds missing indexes.
+//! - `indexes` rebuilds missing indexes. `deleted_segments` finds files that were deleted under an open log.
 //!
 //! A feature is a type that borrows the partition. What it keeps for a whole broker is in a file of its own, which the partition may use.
 
@@ -20,6 +20,7 @@ pub(super) mod cleaner_stats;
 mod compaction_reports;
 pub(super) mod damage;
 pub(super) mod deferred_elections;
+mod deleted_segments;
 pub(super) mod held_logs;
 pub(super) mod indexes;
 mod log_mover;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::damage::Repair;
+use super::deleted_segments::check_active_segment;
 use super::indexes::IndexRebuilder;
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::Partition;
@@ -16,6 +17,8 @@ use crate::types::{Ms, Offset, TopicPartition};
 /// High watermarks that have not moved are written down again after so long: where nobody uses a disk, nothing else shows that it has
 /// failed.
 const WRITTEN_AGAIN_MS: Ms = 60_000;
+/// The logs that have had appends are checked for a deleted active segment in one of so many rounds of maintenance.
+const SEGMENT_CHECK_ROUNDS: u32 = 3;
 
 impl ReplicaManager {
     /// Does what is due in the logs. Blocks.
@@ -30,9 +33,16 @@ impl ReplicaManager {
         index: usize,
     ) -> impl FnMut(Ms, bool, Option<Ms>) + Send + use<> {
         let (replicas, mut times) = (Arc::clone(self), self.logs.tick_times());
+        let mut round = 0;
         move |now, checkpoints_high_watermarks, producers_expire_after| {
             let dirs = &replicas.logs.dirs()[index..=index];
             replicas.tick_in(dirs, now, || replicas.logs.tick_dirs(dirs, &mut times, now));
+            round = (round + 1) % SEGMENT_CHECK_ROUNDS;
+            if round == 0 {
+                for name in dirs[0].take_written() {
+                    replicas.with(&name, |partition| check_active_segment(partition));
+                }
+            }
             if checkpoints_high_watermarks {
                 if replicas.shared.dirs.len() > 1 {
                     replicas.fetchers.get().into_iter().for_each(|fetchers| fetchers.follow_moves());

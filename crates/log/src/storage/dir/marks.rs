@@ -38,6 +38,8 @@ pub(super) struct Table {
     pub(super) marks: BTreeMap<TopicPartition, Marks>,
     registrations: u64,
     pub(super) unsynced: BTreeMap<TopicPartition, Ms>,
+    /// Logs that have left `unsynced` since [`LogDir::take_written`] was last called.
+    written: BTreeSet<TopicPartition>,
     with_data: BTreeSet<TopicPartition>,
     to_reap: BTreeSet<TopicPartition>,
     pub(super) faulty: BTreeSet<TopicPartition>,
@@ -179,6 +181,7 @@ impl LogDir {
         table.synced.remove(tp);
         table.marks.remove(tp);
         table.unsynced.remove(tp);
+        table.written.remove(tp);
         table.with_data.remove(tp);
         table.to_reap.remove(tp);
         table.faulty.remove(tp);
@@ -245,8 +248,8 @@ impl LogDir {
         clean: bool,
     ) {
         let mut table = self.table.lock();
-        if clean {
-            table.unsynced.remove(tp);
+        if clean && let Some((tp, _)) = table.unsynced.remove_entry(tp) {
+            table.written.insert(tp);
         }
         if let Some(marks) = table.marks.get_mut(tp).filter(|marks| marks.registration == registration)
             && marks.recovery_point != recovery_point
@@ -277,6 +280,16 @@ impl LogDir {
     /// Logs with bytes that are not durable, and since when.
     pub fn unsynced(&self) -> Vec<(TopicPartition, Ms)> {
         self.table.lock().unsynced.iter().map(|(tp, &since)| (tp.clone(), since)).collect()
+    }
+
+    /// The logs that may have had appends since the last call.
+    pub(crate) fn take_written(&self) -> Vec<TopicPartition> {
+        let mut table = self.table.lock();
+        let synced = std::mem::take(&mut table.written);
+        let mut written: Vec<_> = table.unsynced.keys().cloned().collect();
+        drop(table);
+        written.extend(synced);
+        written
     }
 
     /// Logs that have records: those that retention looks at.

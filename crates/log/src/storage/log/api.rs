@@ -2,6 +2,7 @@
 //! [`crate::storage::log_ops`].
 
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -11,6 +12,7 @@ use super::{AppendError, Log, RemovedSegments, WriteMode};
 use crate::storage::cleaner::{CleanerMemory, Cleaning, Dirty};
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{ReadError, StorageError};
+use crate::storage::files::LOG;
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log_ops::{
     Cold, Compactor, IndexJob, IndexMade, LocalTier, LogRead, LogRepair, MirrorCopy, Missing, Mover,
@@ -107,6 +109,12 @@ impl Log {
         self.ready().map(|()| self.segments.len())
     }
 
+    /// The path of an online log's active segment, and a number that changes when a truncation or a move may have replaced that file.
+    pub(crate) fn active_segment_file(&self) -> Option<(PathBuf, u32)> {
+        let (base, _) = self.segments.end_position().filter(|_| !self.is_offline())?;
+        Some((self.dir.files().path(base, LOG), self.segments.version().generation))
+    }
+
     /// Sets the mode of the following appends.
     #[doc(hidden)]
     pub fn set_write_mode(&mut self, mode: WriteMode) {
@@ -143,7 +151,9 @@ impl Log {
     /// Removes the stored id, because the metadata is about to name another directory. Blocks.
     pub(crate) fn unregister_directory(&mut self) {
         self.dir.set_registered_in(None);
-        if self.condition.has_dir() && !self.log_dir().is_failed() {
+        // The deleted directory of one offline log must not fail the others.
+        let is_deleted = || self.condition.is_failed() && !self.log_dir().disk().exists(self.dir.path());
+        if self.condition.has_dir() && !self.log_dir().is_failed() && !is_deleted() {
             // A failure takes the log directory offline and is logged there.
             let _ = self.log_dir().watch(remove_directory_id(self.dir.files().disk, self.dir.path()));
         }

@@ -321,7 +321,8 @@ impl Log {
         self.dir.log_dir().note_corrupt(self.dir.tp());
     }
 
-    fn fail(&mut self, error: &StorageError) {
+    /// Takes the log offline, but not its log directory.
+    pub(crate) fn fail(&mut self, error: &StorageError) {
         if !self.condition.is_failed() {
             tracing::error!("The log of {} is offline: {error}", self.dir.tp());
         }
