@@ -5,6 +5,7 @@ import shutil
 import pytest
 from confluent_kafka import Producer
 
+from rig import faults
 from rig.admin import create_topics
 from rig.diagnosis import command_codes
 from rig.load import check, fill, under_load
@@ -73,3 +74,16 @@ def test_another_replica_takes_over_when_the_leaders_files_are_deleted(new_clust
     node.start()
     cluster.until_in_sync(topic)
     check(cluster, topic, load.end())
+
+
+def test_a_truncated_tail_is_logged_as_a_possible_loss(new_broker):
+    node = new_broker("truncated-tail")
+    create_topics(node, "orders")
+    fill(node, "orders", ["first", "second"])
+    node.kill()
+    [log] = faults.logs_of(node, "orders")
+    with max(log.glob("*.log")).open("ab") as segment:
+        segment.write(b"corrupt" * 20)
+    node.start()
+    fill(node, "orders", ["third"])
+    assert re.search("WARN Truncating .* from orders-0 .* acknowledged records from offset 2 on may be lost", node.since_start())

@@ -351,7 +351,8 @@ fn recover_segment(
                 };
                 judge(durable_end, files, base, &file, size, broken, later)?;
                 tracing::warn!(
-                    "Truncating {} bytes of an incomplete write from {} at byte {position} of segment {base}",
+                    "Truncating {} bytes of an incomplete write from {} at byte {position} of segment {base}. If the disk has \
+                     corrupted a completed write instead, acknowledged records from offset {end} on may be lost",
                     size - position,
                     log.dir.tp()
                 );
