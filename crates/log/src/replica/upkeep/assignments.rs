@@ -218,6 +218,15 @@ impl<'a> ReplicaDirectory<'a> {
     fn is_outdated(&self, known: Uuid) -> bool {
         let stored = self.partition.lock().log_if_any().map_or(Ok(None), |log| log.stored_directory_id());
         let Ok(stored) = stored else { return true };
+        if stored.is_none() {
+            tracing::warn!(
+                "Reporting the log of {} in {} to the controller, which has it under directory id {}. The log has no directory id, so \
+                 it may be outdated: if the replica has had a newer log elsewhere, the records of that log are lost",
+                self.partition.name(),
+                self.partition.log_dir().path().display(),
+                uuid_to_base64(known)
+            );
+        }
         let Some(stored) = stored.filter(|&stored| stored != known) else { return false };
         let why = match known {
             directory::LOST => {

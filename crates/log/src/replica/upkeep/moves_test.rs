@@ -24,6 +24,7 @@ use crate::sim::clock::SimClock;
 use crate::sim::disk::SimDisk;
 use crate::storage::checkpoint::{CLEANED, read_offsets};
 use crate::storage::{CleanerMemory, ManagerConfig, StorageError};
+use crate::telemetry::lines::Lines;
 use crate::types::{NodeId, Offset, Rng, TopicId};
 use crate::wire::batch::batches;
 use crate::wire::records::BatchBuilder;
@@ -754,7 +755,9 @@ async fn a_log_without_a_stored_directory_id_is_reported() {
     let disk = disk_with_registered_log().await;
     let file = format!("/d0/t-0/registered-in-{}", crate::types::uuid_to_base64(id_of(0)));
     disk.remove_file(Path::new(&file)).unwrap();
+    let lines = Lines::take();
     assert_eq!(reported(disk, id_of(7), vec![id_of(0), id_of(1)]).await, [id_of(0)]);
+    assert!(!lines.with("The log has no directory id, so it may be outdated").is_empty());
 }
 
 /// The disk of a broker that shut down gracefully during a move, and the directory of the source log.
