@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 use super::follower::LogView;
 use super::sync_notices::SyncNotices;
 use crate::replica::partition::{Partition, State};
-use crate::replica::upkeep::admission::AdmissionCheck;
+use crate::replica::upkeep::admission::{AdmissionCheck, warn_of_missed_removals};
 use crate::storage::{self, Log, StorageError, WriteMode};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::{Batch, batches};
@@ -91,6 +91,7 @@ impl<'a> FollowerReplica<'a> {
         let records = of_leader(self.epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
+            warn_of_missed_removals(&mut state, self.epoch, records, now);
             match state.log.for_append(WriteMode::Deferred).append_as_follower(records, now) {
                 Ok(_appended) => {
                     state.commit.on_append(records.len() as i64);

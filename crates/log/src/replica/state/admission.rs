@@ -11,6 +11,8 @@ pub(in crate::replica) struct Admission {
     asking_in: Option<LeaderEpoch>,
     /// The leader epoch in which that comparison has ended.
     cleared_in: Option<LeaderEpoch>,
+    /// The leader epoch of a leader that does not report its removals, until the first records from it arrive.
+    unreported_in: Option<LeaderEpoch>,
     /// The fetcher has let the partition go, and has to be given it again.
     is_fetcher_waiting: bool,
 }
@@ -56,6 +58,15 @@ impl Admission {
     pub(in crate::replica) fn end_comparison(&mut self, epoch: LeaderEpoch) {
         assert!(self.is_comparing_in(epoch), "a comparison ends in the epoch in which it began");
         (self.asking_in, self.cleared_in) = (None, Some(epoch));
+    }
+
+    pub(in crate::replica) fn note_unreported(&mut self, epoch: LeaderEpoch) {
+        self.unreported_in = Some(epoch);
+    }
+
+    /// True once after [`Admission::note_unreported`] for `epoch`.
+    pub(in crate::replica) fn take_unreported(&mut self, epoch: LeaderEpoch) -> bool {
+        self.unreported_in.take() == Some(epoch)
     }
 
     /// Records whether the fetcher waits for a check, and returns whether it did before.

@@ -18,7 +18,8 @@ use crate::replica::partition::{LOCK_ATTEMPTS, Partition, State, may_be_fetched_
 use crate::replica::shared::Shared;
 use crate::replica::tiering::Coverage;
 use crate::storage::ChainCheck;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use crate::types::{LeaderEpoch, Ms, NodeId, Offset};
+use crate::wire::batch::Batch;
 
 /// The pause before a check or a request is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -176,10 +177,16 @@ impl<'a> AdmissionCheck<'a> {
         epoch: LeaderEpoch,
     ) -> Option<Offset> {
         let query = Query { partition: self.partition.key(), awaited: 0 };
-        match self.shared.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop()? {
+        let report = self.shared.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop()?;
+        match report {
             Ok(report) => Some(report.removed_below).filter(|_| report.leader_epoch >= epoch),
             // An older release does not record what it removes.
-            Err(NoReport::Unsupported) => Some(0),
+            Err(NoReport::Unsupported) => {
+                let mut attempts = LOCK_ATTEMPTS;
+                let note = |state: &mut State| state.admission.note_unreported(epoch);
+                self.partition.state_lock().with_lock_soon(&mut attempts, note).await;
+                Some(0)
+            }
             Err(NoReport::Unreachable | NoReport::Unavailable) => None,
         }
     }
@@ -232,6 +239,32 @@ impl<'a> AdmissionCheck<'a> {
         if let Some(fetchers) = self.shared.admissions.fetchers() {
             fetchers.resume(self.partition.key());
         }
+    }
+}
+
+/// Warns if a follower resumes after `delete.retention.ms` from a leader that removes tombstones by time alone. To be called before the
+/// fetched `records` are appended.
+pub(in crate::replica) fn warn_of_missed_removals(
+    state: &mut State,
+    epoch: LeaderEpoch,
+    records: &[u8],
+    now: Ms,
+) {
+    if !state.admission.take_unreported(epoch) {
+        return;
+    }
+    let (Some(log), Ok(first)) = (state.log.get(), Batch::first_of(records)) else { return };
+    let (end, retention_ms) = (log.log_end_offset(), log.config().compaction.delete_retention_ms);
+    let is_expired = |at: Ms| now.saturating_sub(at) > retention_ms;
+    // The log of an idle partition is old too, but its next batch is recent and follows without a gap.
+    let has_lagged = first.header().base_offset() > end || is_expired(first.header().max_timestamp());
+    if log.log_start_offset() < end && has_lagged && log.last_append_time().is_some_and(is_expired) {
+        tracing::warn!(
+            "The replica of {} may miss tombstones and transaction markers from offset {end} on: it has lagged for longer than \
+             delete.retention.ms ({retention_ms}), and its leader runs an earlier release. To fetch the whole log again, reassign the \
+             replica away from this broker and back",
+            log.partition()
+        );
     }
 }
 

@@ -15,6 +15,7 @@ use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
 use crate::replica::upkeep::held_logs::GRACE;
 use crate::schema::metadata::PartitionChangeRecord;
 use crate::storage::{CleanupPolicy, Compaction, LogConfig};
+use crate::telemetry::lines::Lines;
 use crate::wire::batch::batches;
 use crate::wire::control::EndTxnMarker;
 use crate::wire::records::{BatchBuilder, Records};
@@ -223,6 +224,27 @@ async fn a_replica_in_the_isr_holds_up_removal_until_it_compacts_and_reports_tha
     cluster.begin_to_compact(3);
     cluster.until_all_removed().await;
     cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_has_lagged_behind_a_leader_of_an_earlier_release_warns() {
+    for old_releases in [vec![], vec![1]] {
+        let (cluster, expected) = (with_compaction_on(&[]), old_releases.len());
+        cluster.write_doomed_records().await;
+        cluster.shut_down(3).await;
+        cluster.elect(1, &[1, 2]);
+        cluster.undo_doomed_records().await;
+        cluster.state.lock().old_releases = old_releases;
+        sleep(Duration::from_secs(1)).await;
+        let lines = Lines::take();
+        cluster.start(3);
+        cluster.until_in_sync(&[1, 2, 3]).await;
+        assert_eq!(
+            lines.with("t-0 may miss tombstones and transaction markers from offset 2").len(),
+            expected
+        );
+        cluster.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

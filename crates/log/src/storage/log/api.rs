@@ -115,6 +115,11 @@ impl Log {
         Some((self.dir.files().path(base, LOG), self.segments.version().generation))
     }
 
+    /// When the last segment that has records was written. Does not open the log.
+    pub(crate) fn last_append_time(&self) -> Option<Ms> {
+        self.segments.iter().rev().find(|segment| segment.size > 0).map(|segment| segment.modified)
+    }
+
     /// Sets the mode of the following appends.
     #[doc(hidden)]
     pub fn set_write_mode(&mut self, mode: WriteMode) {
