@@ -583,6 +583,17 @@ fn a_replay_rejects_a_marker_with_a_flipped_bit() {
 }
 
 #[test]
+fn a_replay_rejects_a_transactional_batch_with_another_producer_id() {
+    let disk = disk_after("b1 a1 b1 a1", &[]);
+    let places = places(&disk);
+    assert_ne!(places[1], places[2] - places[1], "a batch of a marker's size is verified anyway");
+    assert!(disk.rot(Path::new(FIRST_SEGMENT), 50, 1));
+    let files = Files::new(&disk, Path::new("/data/t-0"));
+    let replayed = crate::storage::recovery::producers::producers_at(files, &[(0, places[4] as u32)], 4);
+    assert!(matches!(replayed, Err(StorageError::Corrupt { position: 0, .. })));
+}
+
+#[test]
 fn a_restored_commit_precedes_the_next_transaction_of_its_producer() {
     let (disk, undecided) = repair_after("b1 b2 b3 | c3 b3 a3 c1 c2 | p", &[(3, &[LOG])]);
     assert_eq!(undecided, [(1, 0), (2, 1)]);

@@ -290,7 +290,8 @@ fn replay_before(
     let mut tail = ProducerState::default();
     for (i, segment) in segments.iter_mut().enumerate().take(last + 1).skip(begin.0) {
         let position = if i == begin.0 { begin.1 } else { 0 };
-        replay_segment(files, segment, position, 0..upto, &mut tail, &mut Vec::new())?;
+        // Only the sequence numbers are used, which no reader depends on.
+        replay_batches(files, segment, position, 0..upto, false, &mut tail, &mut Vec::new())?;
     }
     Ok((tail, is_all))
 }
@@ -301,6 +302,19 @@ pub(in crate::storage) fn replay_segment(
     segment: &mut Segment,
     begin: u32,
     offsets: Range<Offset>,
+    state: &mut ProducerState,
+    ended: &mut Vec<AbortedTxn>,
+) -> Result<(), StorageError> {
+    replay_batches(files, segment, begin, offsets, true, state, ended)
+}
+
+/// Verifies the checksums of markers, and with `verifies_transactions` also those of transactional batches.
+fn replay_batches(
+    files: Files<'_>,
+    segment: &mut Segment,
+    begin: u32,
+    offsets: Range<Offset>,
+    verifies_transactions: bool,
     state: &mut ProducerState,
     ended: &mut Vec<AbortedTxn>,
 ) -> Result<(), StorageError> {
@@ -323,10 +337,17 @@ pub(in crate::storage) fn replay_segment(
         }
         if (header.has_producer_id() || header.is_control()) && at.last_offset >= offsets.start {
             // A flipped bit in a marker would change a transaction's outcome in the index. That includes its control flag.
-            let aborted = if header.is_control() || at.bytes == MARKER_BYTES {
-                whole.resize(at.bytes as usize, 0);
-                read_exact_at(&*file, u64::from(position), &mut whole).at(&path)?;
-                let batch = Batch::first_of(&whole).map_err(|e| corrupt(e.to_string()))?;
+            let may_be_marker = header.is_control() || at.bytes == MARKER_BYTES;
+            // One in the producer id of a transactional batch would assign its records to another transaction.
+            let aborted = if may_be_marker || (verifies_transactions && header.is_transactional()) {
+                let bytes = if let Some(bytes) = raw.get(..at.bytes as usize) {
+                    bytes
+                } else {
+                    whole.resize(at.bytes as usize, 0);
+                    read_exact_at(&*file, u64::from(position), &mut whole).at(&path)?;
+                    &whole[..]
+                };
+                let batch = Batch::first_of(bytes).map_err(|e| corrupt(e.to_string()))?;
                 batch.verify_checksum().map_err(|e| corrupt(e.to_string()))?;
                 state.replay(&batch).map_err(|e: ReplayError| corrupt(e.to_string()))?
             } else {
