@@ -5,7 +5,6 @@ import shutil
 import pytest
 from confluent_kafka import Producer
 
-from rig import faults
 from rig.admin import create_topics
 from rig.diagnosis import command_codes
 from rig.load import check, fill, under_load
@@ -81,8 +80,7 @@ def test_a_truncated_tail_is_logged_as_a_possible_loss(new_broker):
     create_topics(node, "orders")
     fill(node, "orders", ["first", "second"])
     node.kill()
-    [log] = faults.logs_of(node, "orders")
-    with max(log.glob("*.log")).open("ab") as segment:
+    with max((node.data / "orders-0").glob("*.log")).open("ab") as segment:
         segment.write(b"corrupt" * 20)
     node.start()
     fill(node, "orders", ["third"])
