@@ -437,6 +437,33 @@ fn a_group_that_is_made_again_begins_anew_though_a_member_of_before_still_has_it
 }
 
 #[test]
+fn an_offset_reset_applies_to_a_member_that_rejoins_with_its_old_session() {
+    on_a_node_with(&["group.share.assignment.interval.ms=0"], |machine, mut client| async move {
+        let node = machine.node().expect("the node runs");
+        join(&mut client, "m").await;
+        timed(&mut client, &fetch(node, "m", 0, 0, None)).await;
+        produce(&mut client, 10).await;
+        let (first, _) = timed(&mut client, &fetch(node, "m", 1, 1, None)).await;
+        assert_eq!(acquired(&first), [(0, 9, 1)]);
+        let (done, _) = timed(&mut client, &fetch(node, "m", 2, 0, Some((0, 9)))).await;
+        assert_eq!(partitions(&done)[0].acknowledge_error_code, 0);
+        assert_eq!(client.call(1, &heartbeat("m", -1)).await.expect("an answer").error_code, 0);
+        let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(0);
+        let topic = AlterShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(TopicName(StrBytes::from_static_str("t")))
+            .with_partitions(vec![partition]);
+        let alter = AlterShareGroupOffsetsRequest::default()
+            .with_group_id(GroupId(StrBytes::from_static_str("g")))
+            .with_topics(vec![topic]);
+        let altered = ask_until(&mut client, 0, &alter, |answer| answer.error_code == 0).await;
+        assert_eq!(altered.responses[0].partitions[0].error_code, 0);
+        join(&mut client, "m").await;
+        let (again, _) = timed(&mut client, &fetch(node, "m", 3, 1, None)).await;
+        assert_eq!(acquired(&again), [(0, 9, 1)]);
+    });
+}
+
+#[test]
 fn whose_position_in_one_partition_is_set_begins_in_the_others_where_the_group_says() {
     on_a_node(|machine, mut client| async move {
         test_node::make_topic_of(&mut client, "u", 2).await;

@@ -22,7 +22,7 @@ use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::FetchWaiter;
 use crate::schema::api::ShareFetchRequest;
 use crate::security::acl::{Operation, Resource};
-use crate::share_partition::session::{FINAL_EPOCH, INITIAL_EPOCH, SessionKey, TopicIdPartition};
+use crate::share_partition::session::{FINAL_EPOCH, SessionKey, TopicIdPartition};
 use crate::share_partition::state::Mode;
 use crate::share_partition::{Fetch, Found, SharePartition};
 use crate::types::{CollectBTree, ErrorCode, TopicId};
@@ -110,9 +110,11 @@ async fn answer(
     let failed: Vec<_> = failed.filter(|_| epoch != FINAL_EPOCH && !request.is_renew_ack).collect();
     wanted.retain(|(topic, _)| !denied.contains_key(topic));
     added.retain(|(topic, _)| !denied.contains_key(topic));
-    if epoch == INITIAL_EPOCH {
-        cx.broker.share.session_begun(&session.0, &added);
-    }
+    // A member that rejoins after an offset reset may keep its session, and only name its partitions again.
+    // Acknowledgements need no check: the share coordinator rejects them if the state is outdated.
+    let acknowledged: BTreeSet<TopicIdPartition> = acks.iter().map(|(at, _)| *at).collect_btree();
+    let assigned: Vec<_> = added.iter().copied().filter(|at| !acknowledged.contains(at)).collect();
+    cx.broker.share.session_begun(&session.0, &assigned);
     cx.connection.has_share_sessions.store(true, Ordering::Relaxed);
     let outcomes = acks::keep(cx, &session, acks).await;
     let mut answers = if epoch == FINAL_EPOCH || fetches_nothing || wanted.is_empty() {
