@@ -5,6 +5,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from confluent_kafka import ShareConsumer
 
 from rig import places
 from rig.admin import create_topics
@@ -149,6 +150,30 @@ def test_the_last_replica_is_lost_only_by_an_unclean_election(new_cluster):
     assert result(node, "cluster elect --unclean t -p 1 --yes")["elections"] == [{"topic": "t", "partition": 1, "error": None}]
     cli(node, "produce t -p 1", stdin="y\n")
     assert "no partition 7" in cli(node, "cluster elect t -p 7", status=1)
+
+
+@pytest.mark.long
+def test_a_share_group_that_an_unclean_election_leaves_beyond_the_log_is_reported(new_cluster):
+    cluster = new_cluster("cli-share-beyond", nodes=2, controllers=1, properties={"min.insync.replicas": 1})
+    node, lost = cluster.nodes
+    create_topics(cluster, "__consumer_offsets", assignment=[[1]], config={"cleanup.policy": "compact"})
+    create_topics(cluster, "__share_group_state", assignment=[[1]])
+    create_topics(cluster, "t", assignment=[[2]])
+    cli(node, "produce t", stdin="a\nb\nc\n")
+    with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "g"}) as consumer:
+        consumer.subscribe(["t"])
+        until("the group has a member", lambda: len(consumer.poll(0.2)) == 0 and "Stable" in cli(node, "groups list"))
+    until("the group is empty", lambda: "Empty" in cli(node, "groups list"))
+    cli(node, "groups reset-offsets g --topic t --to-latest --yes")
+    lost.stop()
+    shutil.rmtree(lost.data)
+    cluster.start()
+    cli(node, "cluster elect --unclean t --yes")
+    warning = "Share group g is at offset 3 of t-0, beyond the log end offset 0"
+    with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "g"}) as consumer:
+        consumer.subscribe(["t"])
+        until("the leader warns", lambda: len(consumer.poll(0.2)) == 0 and warning in lost.since_start())
+        assert "ottla groups reset-offsets" in cli(node, "explain group g", status=3)
 
 
 def test_decommission_resumes_after_a_kill(new_cluster, tmp_path):

@@ -131,10 +131,29 @@ impl SharePartition {
         match error {
             ErrorCode::None if found.bytes() == 0 => Found::Nothing,
             ErrorCode::None => Found::Records(found),
-            // The log begins elsewhere since it was looked at; next time that is known.
-            ErrorCode::OffsetOutOfRange => Found::Nothing,
+            // If the log start offset has moved meanwhile, the next fetch follows it.
+            ErrorCode::OffsetOutOfRange => {
+                self.warn_if_beyond_end(from);
+                Found::Nothing
+            }
             error => Found::Failed(error),
         }
+    }
+
+    /// Logs once that the group is ahead of the log. Unlike a consumer, a share consumer gets no error for that.
+    fn warn_if_beyond_end(&self, from: Offset) {
+        let Ok((_, end)) = self.partition().try_log_offsets() else { return };
+        if from <= end || std::mem::replace(&mut self.inner.lock().has_warned_beyond_end, true) {
+            return;
+        }
+        let key = self.key();
+        tracing::warn!(
+            "Share group {} is at offset {from} of {}-{}, beyond the log end offset {end}, and will skip the records in between. \
+             If the log lost records, stop the group's consumers and run `ottla groups reset-offsets`",
+            key.group,
+            self.partition().topic(),
+            key.partition
+        );
     }
 }
 

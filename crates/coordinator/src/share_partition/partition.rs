@@ -61,6 +61,8 @@ pub(super) struct Inner {
     pub(super) retires: bool,
     /// Why its state could not be loaded.
     load_error: Option<ErrorCode>,
+    /// True once a position beyond the log end offset has been logged.
+    pub(super) has_warned_beyond_end: bool,
 }
 
 /// A share partition's life.
@@ -89,6 +91,7 @@ impl SharePartition {
             passed_by: WaitingFetches::default(),
             retires: false,
             load_error: None,
+            has_warned_beyond_end: false,
         };
         Arc::new(SharePartition {
             key,

@@ -235,16 +235,19 @@ pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets) -> Vec<Finding> {
     let evidence: Vec<_> = out_of_range.collect();
     if !evidence.is_empty() {
         let live = if facts.group.members.is_empty() { "" } else { "--live " };
-        findings.push(finding(
-            "OFFSET_OUT_OF_RANGE",
-            Severity::Problem,
-            "Committed offsets are outside the log, so consumers fall back on auto.offset.reset or fail.",
-            evidence,
-            format!(
-                "Move them into the log with `ottla groups seek {live}--to-current {}`.",
-                facts.argument()
+        let group = facts.argument();
+        let (summary, next) = match facts.group.group_type == GroupType::Share {
+            true => (
+                "Start offsets are outside the log, so the group skips records.",
+                "If one is beyond the log, stop the members and move it back with `ottla groups reset-offsets`."
+                    .to_owned(),
             ),
-        ));
+            false => (
+                "Committed offsets are outside the log, so consumers fall back on auto.offset.reset or fail.",
+                format!("Move them into the log with `ottla groups seek {live}--to-current {group}`."),
+            ),
+        };
+        findings.push(finding("OFFSET_OUT_OF_RANGE", Severity::Problem, summary, evidence, next));
     }
     if !offsets.unchecked.is_empty() {
         findings.push(finding(
