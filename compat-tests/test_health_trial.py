@@ -134,6 +134,18 @@ def test_an_interrupted_probe_removes_its_topic(start):
     until("the topic is gone", lambda: cli.items("topics", "list") == [])
 
 
+@pytest.mark.parametrize("quota", ["controller_mutation_rate=0.01", pytest.param("producer_byte_rate=1", marks=pytest.mark.long),
+                                   pytest.param("consumer_byte_rate=1", marks=pytest.mark.long)])
+def test_a_quota_that_blocks_the_probe_is_no_outage(start, quota):
+    _, cli = start("probe-throttled")
+    cli.run("quotas", "set", "--user-defaults", quota)
+    # This exhausts a mutation quota for several minutes.
+    cli.run("topics", "create", "orders", "--partitions", 5)
+    status, found = health(cli, "--probe")
+    assert status == "unknown" and "THROTTLING_QUOTA_EXCEEDED" in found["TRIAL_SKIPPED"], found
+    until("the probe's topic is gone", lambda: "ottla-probe-" not in cli.run("topics", "list").stdout)
+
+
 def test_the_probe_names_its_topic_if_the_creation_got_no_response(start):
     node, _ = start("probe-unanswered")
     gate = Gate()

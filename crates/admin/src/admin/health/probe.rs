@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::trial::{Failure, Step, add_failures};
 use super::{CHECK_TIMEOUT, Code, Diagnosis};
@@ -47,8 +48,10 @@ pub async fn probe(
     }
     // The creation is not interrupted, because a deletion that overtook it would leave the topic behind.
     let created = within(client, STEP_TIMEOUT, create(client, &topic, &brokers)).await;
-    let is_rejected =
-        created.as_ref().is_err_and(|error| matches!(error, AdminError::Kafka(_)) && !error.is_retriable());
+    let is_rejected = has_code(&created, ErrorCode::ThrottlingQuotaExceeded)
+        || created
+            .as_ref()
+            .is_err_and(|error| matches!(error, AdminError::Kafka(_)) && !error.is_retriable());
     let outcome = match &created {
         Err(error) => Some((0, vec![Failure::of(Step::TopicCreation, None, &topic, error)])),
         Ok(()) => tokio::select! {
@@ -181,14 +184,26 @@ async fn round_trip(
         .with_topic_data(vec![topic]);
     let produced = with_retries(client, async || {
         let response = client.call(Target::Broker(broker), 7..=11, &request).await?;
+        let throttle = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
         let result = only(only(response.responses)?.partition_responses)?;
         check_partition(&partition, result.error_code, result.error_message.as_deref())?;
-        Ok(result.base_offset)
+        Ok((result.base_offset, throttle))
     });
-    let offset = produced.await.map_err(|error| Failure::of(Step::Produce, Some(broker), &value, &error))?;
+    let (offset, throttle) =
+        produced.await.map_err(|error| Failure::of(Step::Produce, Some(broker), &value, &error))?;
+    let started = Instant::now();
     let fetched =
         with_retries(client, async || read_back(client, leaders, &partition, offset, value.as_bytes()).await);
-    fetched.await.map_err(|error| Failure::of(Step::Fetch, Some(broker), &value, &error))
+    let Err(mut error) = fetched.await else { return Ok(()) };
+    // The broker reads no request from a throttled connection, so a fetch that has mostly waited for that proves no outage.
+    if error.is_retriable() && throttle > started.elapsed() / 2 {
+        error = throttled(format!("the broker throttled the write for {} ms", throttle.as_millis()));
+    }
+    Err(Failure::of(Step::Fetch, Some(broker), &value, &error))
+}
+
+fn throttled(why: impl Into<String>) -> AdminError {
+    KafkaError::new(ErrorCode::ThrottlingQuotaExceeded, why).into()
 }
 
 /// [`AdminClient::retrying`] within the time limit of a step. It returns the broker's last error in place of the timeout.
@@ -210,7 +225,12 @@ async fn read_back(
     value: &[u8],
 ) -> Result<(), AdminError> {
     let options = FetchOptions { max_wait_ms: 500, partition_bytes: PARTITION_BYTES, read_committed: true };
-    let (_, data) = only(fetching::fetch(client, leaders, &[(partition, &offset)], options).await)??;
+    let results = fetching::fetch(client, leaders, &[(partition, &offset)], options).await;
+    // The response to a throttled fetch has no partition.
+    if results.is_empty() {
+        return Err(throttled("the broker throttled the fetch"));
+    }
+    let (_, data) = only(results)??;
     check_partition(partition, data.error_code, None)?;
     let (mut position, mut is_same) = (offset, None);
     let read =

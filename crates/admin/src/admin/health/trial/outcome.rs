@@ -58,7 +58,7 @@ pub(in crate::admin::health) struct Failure {
     pub(super) subject: String,
     pub(super) error: String,
     pub(super) is_retriable: bool,
-    /// The step was denied or is not supported, which says nothing about other clients.
+    /// The step was denied, throttled or is not supported, which says nothing about other clients.
     pub(super) is_skipped: bool,
     pub(super) is_unused: bool,
 }
@@ -87,6 +87,7 @@ impl Failure {
         // The probe's assignment is invalid if it includes a broker whose cordon the user may not see.
         let is_skipped = name.ends_with("AUTHORIZATION_FAILED")
             || error.code == ErrorCode::InvalidReplicaAssignment
+            || error.code == ErrorCode::ThrottlingQuotaExceeded
             || matches!(error.code, ErrorCode::UnsupportedVersion | ErrorCode::TopicDeletionDisabled);
         // The error's own text would advise running the health check.
         let text = error.message.as_ref().map_or_else(|| name.to_owned(), |why| format!("{name}: {why}"));
