@@ -1,4 +1,5 @@
 """What a connection may expect: answers in order, back-pressure, limits; and what it may not."""
+import contextlib
 import socket
 import struct
 import threading
@@ -9,6 +10,7 @@ from rig import wire
 from rig.admin import create_topics
 from rig.broker import Broker
 from rig.wait import until
+from test_cli_resources import Cli
 
 
 def test_pipelined_requests_are_answered_in_order(broker, topic):
@@ -111,6 +113,17 @@ def test_connections_per_address(strict):
     until("nobody else is connected", lambda: connects(strict, 8) == 8)
     assert until("eight of twelve are served", lambda: connects(strict, 12) == 8)
     until("places come free again", lambda: connects(strict, 8) == 8)
+
+
+@pytest.mark.ottla_only("it tests the message of ottla's CLI")
+def test_the_cli_names_the_connection_limits(new_broker):
+    node = new_broker("no-connections", {"max.connections.per.ip": 8})
+    with contextlib.ExitStack() as held:
+        def is_rejected():
+            held.enter_context(wire.Wire(node))
+            return Cli("-b", node.bootstrap).run("topics", "list", status=None).stderr
+
+        assert "max.connections.per.ip" in until("the address has no connection left", is_rejected)
 
 
 @pytest.mark.parametrize("key", ["max.connections", "listener.name.plaintext.max.connections"])

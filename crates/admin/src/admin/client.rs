@@ -419,7 +419,8 @@ impl AdminClient {
             }
             AdminError::Other(format!(
                 "{address} accepted the connection, but the handshake failed ({why}). Check that this is a Kafka listener, and that \
-                 the client settings (--command-config) match its security protocol; this client uses {}",
+                 the client settings (--command-config) match its security protocol; this client uses {}. A broker also closes \
+                 connections at max.connections.per.ip or connection_creation_rate, or if it has no file descriptors left: check its log",
                 self.protocol.name()
             ))
         };
