@@ -47,14 +47,15 @@ struct Comparison {
     /// The reader's and the writer's message, for the writer's own messages and the imported ones that both schemas use.
     /// A queue keeps long chains off the stack.
     pending: VecDeque<(MessageDescriptor, MessageDescriptor)>,
-    seen: BTreeSet<(String, String)>,
+    /// The addresses of both full names, which the pools own. Copies would take as much memory as all names.
+    seen: BTreeSet<[usize; 2]>,
     /// The pairs from different packages that have not been paid for.
     moved: u64,
 }
 
 impl Comparison {
     fn enqueue(&mut self, read: MessageDescriptor, written: MessageDescriptor) {
-        if self.seen.insert((read.full_name().to_owned(), written.full_name().to_owned())) {
+        if self.seen.insert([&read, &written].map(|it| it.full_name().as_ptr().addr())) {
             self.moved += u64::from(read.full_name() != written.full_name());
             self.pending.push_back((read, written));
         }

@@ -129,16 +129,6 @@ pub(super) fn fold_entries(file: &mut FileDescriptorProto) {
     });
 }
 
-/// Converting options turns those of implied entries into text. This takes them from the unconverted messages again.
-pub(super) fn restore_implied_entries(converted: &mut [DescriptorProto], originals: &[DescriptorProto]) {
-    for (message, original) in converted.iter_mut().zip(originals) {
-        if is_implied_entry(original) {
-            message.options.clone_from(&original.options);
-        }
-        restore_implied_entries(&mut message.nested_type, &original.nested_type);
-    }
-}
-
 /// Gets the messages of a file or message, and its fields and extensions.
 type ScopeVisitor<'a> = dyn FnMut(&mut Vec<DescriptorProto>, [&[FieldDescriptorProto]; 2]) + 'a;
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
+use super::encoded::decode_file;
 use super::outline::Outliner;
 use super::table::Tables;
 use super::{builtin, check_limit, invalid, literal, print, reconcile, source};
@@ -46,7 +47,8 @@ impl Linked {
     }
 }
 
-pub(super) fn link(file: &FileDescriptorProto, source: SchemaSource<'_>) -> Result<Linked, SchemaError> {
+/// `file` is encoded, so that no tree exists beside the three copies that prost-reflect has while it links.
+pub(super) fn link(file: &[u8], source: SchemaSource<'_>) -> Result<Linked, SchemaError> {
     match Loader::new(source, false).load(file)?.finish() {
         // Another registry may have accepted the schema or one of its references.
         Err(error @ SchemaError::Invalid(_)) if source.is_stored || !source.references.is_empty() => {
@@ -90,8 +92,8 @@ impl<'a> Loader<'a> {
         Loader { source, outliner, files: Vec::new(), exports, missing, is_lenient }
     }
 
-    fn load(mut self, file: &FileDescriptorProto) -> Result<Loader<'a>, SchemaError> {
-        self.add(FILE_NAME, file.clone(), 0).map(|()| self)
+    fn load(mut self, file: &[u8]) -> Result<Loader<'a>, SchemaError> {
+        self.add(FILE_NAME, decode_file(file)?, 0).map(|()| self)
     }
 
     fn finish(self) -> Result<Linked, SchemaError> {

@@ -5,12 +5,14 @@
 
 mod builtin;
 mod compatibility;
+mod encoded;
 mod index;
 mod json;
 mod key;
 mod link;
 mod literal;
 mod option_key;
+mod option_types;
 mod options;
 mod outline;
 mod print;
@@ -28,9 +30,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 
+use self::encoded::{decode_file, encode_file};
 use self::link::Linked;
 use self::print::{INDEX_NOTE, Order};
 pub(super) use self::source::count_declarations;
@@ -47,8 +49,12 @@ struct ProtobufSchema {
     /// The text as it was written. A descriptor has none.
     text: Option<String>,
     canonical: String,
-    /// The whole file, with qualified type names and with its options as written.
-    file: FileDescriptorProto,
+    /// The whole file, encoded, with qualified type names and with its options as written.
+    file: Vec<u8>,
+    /// The file with its type names as written. Parsing the text again would take up to 2 kB for each declaration.
+    unqualified: Vec<u8>,
+    has_counted_entries: bool,
+    has_weak_imports: bool,
     linked: Linked,
     /// Whether `file` differs from the text in more than spelling, so that it must not be printed.
     is_repaired: bool,
@@ -57,9 +63,11 @@ struct ProtobufSchema {
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
     let printed = source::decode_base64(source.text).map(|it| descriptor_to_text(&it, source)).transpose()?;
     let text = printed.as_deref().unwrap_or(source.text);
-    let (mut file, is_repaired) =
+    let (file, is_repaired) =
         if source.is_stored { source::parse_leniently(text)? } else { (source::parse_text(text)?, false) };
-    let mut linked = link::link(&file, source)?;
+    let unqualified = encode_file(file);
+    let mut linked = link::link(&unqualified, source)?;
+    let mut file = decode_file(&unqualified)?;
     linked.tables.number(&file);
     let canonical = if is_repaired { text.to_owned() } else { print::print(&file, Order::Declared) };
     if !source.is_stored {
@@ -67,12 +75,25 @@ pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaE
     }
     link::qualify(&mut file, &linked, source.is_stored)?;
     let text = printed.is_none().then(|| source.text.to_owned());
-    Ok(Arc::new(ProtobufSchema { text, canonical, file, linked, is_repaired }))
+    let has_counted_entries = index::has_counted_entries(&file.message_type, [&[], &file.extension]);
+    let has_weak_imports = !file.weak_dependency.is_empty();
+    let file = encode_file(file);
+    Ok(Arc::new(ProtobufSchema {
+        text,
+        canonical,
+        file,
+        unqualified,
+        has_counted_entries,
+        has_weak_imports,
+        linked,
+        is_repaired,
+    }))
 }
 
 fn descriptor_to_text(descriptor: &[u8], source: SchemaSource<'_>) -> Result<String, SchemaError> {
-    let linked = link::link(&source::parse_descriptor(descriptor)?, source)?.file;
-    let mut file = options::from_descriptor(descriptor, &linked)?;
+    let encoded = encode_file(source::parse_descriptor(descriptor)?);
+    let converted = options::from_descriptor(descriptor, &link::link(&encoded, source)?)?;
+    let mut file = decode_file(&converted)?;
     index::add_placeholders(&mut file);
     Ok(print::print(&file, Order::Declared))
 }
@@ -111,17 +132,15 @@ fn full_name(scope: &str, name: &str) -> String {
 }
 
 impl ProtobufSchema {
-    fn with_normalized_options(&self) -> Result<FileDescriptorProto, SchemaError> {
-        let mut file = options::normalize(&self.file, &self.linked.file)?;
-        index::restore_implied_entries(&mut file.message_type, &self.file.message_type);
-        Ok(file)
+    fn file(&self) -> FileDescriptorProto {
+        decode_file(&self.file).expect("the file was decoded when it was parsed")
     }
 
     /// A schema stays usable if only its normal form, or the work on its options, exceeds a limit.
     fn normalized(&self, is_folded: bool) -> String {
         let is_printable = !self.is_repaired && !self.linked.is_reconciled();
-        let file = is_printable.then(|| self.with_normalized_options().ok()).flatten();
-        let text = file.map(|mut file| {
+        let file = is_printable.then(|| options::normalize(&self.file, &self.linked).ok()).flatten();
+        let text = file.and_then(|it| decode_file(&it).ok()).map(|mut file| {
             if is_folded {
                 index::fold_entries(&mut file);
             }
@@ -137,10 +156,11 @@ impl ProtobufSchema {
     }
 
     fn serialized(&self) -> Vec<u8> {
-        let mut file = self.file.clone();
+        let mut file = self.file();
         index::arrange_for_descriptor(&mut file);
         self.linked.correct_imports(&mut file);
-        options::to_descriptor(&file, &self.linked.file).unwrap_or_else(|_| file.encode_to_vec())
+        let encoded = encode_file(file);
+        options::to_descriptor(&encoded, &self.linked).unwrap_or(encoded)
     }
 
     /// The message that an index path names. Where clients disagree about that, the payload decides.
@@ -198,7 +218,7 @@ impl Schema for ProtobufSchema {
     }
 
     fn top_level_fields(&self) -> BTreeSet<String> {
-        self.file.message_type.iter().flat_map(|it| &it.field).map(|it| it.name().to_owned()).collect()
+        self.file().message_type.iter().flat_map(|it| &it.field).map(|it| it.name().to_owned()).collect()
     }
 
     fn memory_bytes(&self) -> usize {

@@ -5,21 +5,24 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message;
+use prost::{Message, encoding};
 use prost_reflect::prost_types::uninterpreted_option::NamePart;
-use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto, UninterpretedOption};
-use prost_reflect::{
-    DescriptorPool, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, ReflectMessage, Value,
-};
+use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 
+use super::encoded::split_fields;
+use super::link::Linked;
 use super::source::BRACKET_DEPTH_MAX;
 use super::table::Tables;
 use super::wire::{self, MemoryUse};
-use super::{builtin, check_limit, full_name, invalid, link, literal};
+use super::{builtin, check_limit, full_name, invalid, literal, option_types};
 use crate::schema_format::limits::SCHEMA_BYTES_MAX;
 use crate::schema_format::{Budget, PayloadError, SchemaError};
 
 const UNINTERPRETED: &str = "uninterpreted_option";
+const UNINTERPRETED_NUMBER: u32 = 999;
+/// The field of a `DescriptorProto` that has its name.
+const NAME_NUMBER: u32 = 1;
 const STEPS_MAX: u64 = 100_000_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -31,25 +34,16 @@ enum Conversion {
 }
 
 /// `descriptor` must have passed `source::parse_descriptor`.
-pub(super) fn from_descriptor(
-    descriptor: &[u8],
-    linked: &FileDescriptor,
-) -> Result<FileDescriptorProto, SchemaError> {
-    convert(descriptor, linked, Conversion::BinaryToText)?.transcode_to().map_err(undecodable)
+pub(super) fn from_descriptor(descriptor: &[u8], linked: &Linked) -> Result<Vec<u8>, SchemaError> {
+    convert(descriptor, linked, Conversion::BinaryToText)
 }
 
-pub(super) fn to_descriptor(
-    file: &FileDescriptorProto,
-    linked: &FileDescriptor,
-) -> Result<Vec<u8>, SchemaError> {
-    Ok(convert(&file.encode_to_vec(), linked, Conversion::TextToBinary)?.encode_to_vec())
+pub(super) fn to_descriptor(file: &[u8], linked: &Linked) -> Result<Vec<u8>, SchemaError> {
+    convert(file, linked, Conversion::TextToBinary)
 }
 
-pub(super) fn normalize(
-    file: &FileDescriptorProto,
-    linked: &FileDescriptor,
-) -> Result<FileDescriptorProto, SchemaError> {
-    convert(&file.encode_to_vec(), linked, Conversion::TextToText)?.transcode_to().map_err(undecodable)
+pub(super) fn normalize(file: &[u8], linked: &Linked) -> Result<Vec<u8>, SchemaError> {
+    convert(file, linked, Conversion::TextToText)
 }
 
 fn undecodable(error: prost::DecodeError) -> SchemaError {
@@ -60,104 +54,115 @@ fn too_expensive() -> SchemaError {
     SchemaError::LimitExceeded("converting the schema's options exceeds the work limit".to_owned())
 }
 
-/// Unlike prost's types, a `DynamicMessage` keeps custom options, as unknown fields.
-fn convert(
-    file: &[u8],
-    linked: &FileDescriptor,
-    conversion: Conversion,
-) -> Result<DynamicMessage, SchemaError> {
-    let mut file =
-        DynamicMessage::decode(FileDescriptorProto::default().descriptor(), file).map_err(undecodable)?;
-    file.clear_field_by_name("source_code_info");
-    let pool = linked.parent_pool();
-    let mut outlines: Vec<_> = pool.file_descriptor_protos().cloned().collect();
-    outlines.iter_mut().for_each(|it| turn_maps_into_lists(&mut it.message_type));
-    let tables = &Tables::new(&link::build_pool(outlines)?)?;
+/// Rewrites an encoded file. prost's types would lose custom options, and a `DynamicMessage` takes 1 kB for each declaration.
+fn convert(file: &[u8], linked: &Linked, conversion: Conversion) -> Result<Vec<u8>, SchemaError> {
+    let without_maps = option_types::without_maps(linked)?;
+    let (pool, tables) = (linked.file.parent_pool(), without_maps.as_ref().unwrap_or(&linked.tables));
     let mut converter =
         Converter { conversion, pool, tables, budget: Budget::new(STEPS_MAX), printed_bytes: 0 };
-    converter.declaration(&mut file, linked.package_name())?;
-    Ok(file)
-}
-
-/// prost-reflect encodes a map in a different order each time, which would change a schema's identity.
-fn turn_maps_into_lists(messages: &mut [DescriptorProto]) {
-    for message in messages {
-        message.options = None;
-        turn_maps_into_lists(&mut message.nested_type);
-    }
+    converter.declaration(&FileDescriptorProto::default().descriptor(), file, linked.file.package_name())
 }
 
 struct Converter<'a> {
     conversion: Conversion,
     pool: &'a DescriptorPool,
-    /// The messages of `pool`, with lists in place of maps.
+    /// The messages of `pool` that options can contain, with lists in place of maps.
     tables: &'a Tables,
     budget: Budget,
     printed_bytes: usize,
 }
 
 impl Converter<'_> {
-    fn declaration(&mut self, declaration: &mut DynamicMessage, scope: &str) -> Result<(), SchemaError> {
-        let inner = match declaration.get_field_by_name("name").as_deref() {
-            Some(Value::String(name)) if declaration.descriptor().name() == "DescriptorProto" => {
-                full_name(scope, name)
+    fn declaration(
+        &mut self,
+        kind: &MessageDescriptor,
+        bytes: &[u8],
+        scope: &str,
+    ) -> Result<Vec<u8>, SchemaError> {
+        let fields = split_fields(bytes).map_err(undecodable)?;
+        let contents =
+            |number| fields.iter().filter(move |it| it.number == number).filter_map(|it| it.content);
+        let inner = match contents(NAME_NUMBER).next_back() {
+            Some(name) if kind.name() == "DescriptorProto" => {
+                full_name(scope, &String::from_utf8_lossy(name))
             }
             _ => scope.to_owned(),
         };
-        for (field, value) in declaration.fields_mut() {
-            match value {
-                Value::Message(options) if field.name() == "options" => self.options(options, scope)?,
-                Value::List(children) => {
-                    for child in children.iter_mut().filter_map(Value::as_message_mut) {
-                        self.declaration(child, &inner)?;
-                    }
+        let (mut out, mut has_options) = (Vec::new(), false);
+        for field in &fields {
+            let Some(declared) = kind.get_field(field.number) else { continue };
+            let converted = match (declared.kind(), field.content) {
+                (Kind::Message(child), Some(content)) if declared.is_list() => {
+                    self.declaration(&child, content, &inner)?
                 }
-                _ => {}
-            }
+                (Kind::Message(options), _) if declared.name() == "options" && !has_options => {
+                    has_options = true;
+                    // The parts of a message that occurs several times are merged.
+                    self.options(options, &Vec::from_iter(contents(field.number)).concat(), scope)?
+                }
+                // This is the source information, or a later part of the options.
+                (Kind::Message(_), _) => continue,
+                _ => {
+                    out.extend_from_slice(field.bytes);
+                    continue;
+                }
+            };
+            encoding::bytes::encode(field.number, &converted, &mut out);
         }
-        Ok(())
+        Ok(out)
     }
 
-    fn options(&mut self, options: &mut DynamicMessage, scope: &str) -> Result<(), SchemaError> {
-        let descriptor = options.descriptor();
+    fn options(
+        &mut self,
+        descriptor: MessageDescriptor,
+        bytes: &[u8],
+        scope: &str,
+    ) -> Result<Vec<u8>, SchemaError> {
         let (tables, table) = match self.tables.named(descriptor.full_name()) {
             Some(table) => (self.tables, table),
             None => builtin::descriptor_message(descriptor.full_name())?,
         };
-        let written = options.take_field_by_name(UNINTERPRETED);
-        let mut binary = options.encode_to_vec();
+        let (written, set): (Vec<_>, Vec<_>) = split_fields(bytes)
+            .map_err(undecodable)?
+            .into_iter()
+            .partition(|it| it.number == UNINTERPRETED_NUMBER);
+        // Only the entry of a `map<>` field has an option that is not text. As text, it would become a declared entry.
+        if self.conversion == Conversion::TextToText && !set.is_empty() {
+            return Ok(bytes.to_vec());
+        }
+        let mut binary = Vec::from_iter(set.iter().flat_map(|it| it.bytes).copied());
         let mut undeclared = Vec::new();
-        for option in written.iter().filter_map(Value::as_list).flatten().filter_map(Value::as_message) {
+        for field in written {
             if self.conversion == Conversion::BinaryToText {
                 return Err(invalid("the descriptor has uninterpreted options"));
             }
-            let option: UninterpretedOption = option.transcode_to().map_err(undecodable)?;
+            let option =
+                UninterpretedOption::decode(field.content.unwrap_or_default()).map_err(undecodable)?;
             let fields = option.name.len() + option.aggregate_value().matches([':', '{', '<']).count();
             self.budget
                 .spend(fields as u64 * (200 + tables.steps_per_field_max))
                 .map_err(|_| too_expensive())?;
             match self.parse_option(&option, &table.descriptor, scope) {
                 Some(parsed) => binary.extend(parsed.encode_to_vec()),
-                None => undeclared.push(option),
+                None => undeclared.extend_from_slice(field.bytes),
             }
         }
         if self.conversion == Conversion::TextToBinary {
-            *options = DynamicMessage::decode(descriptor, &binary[..]).map_err(undecodable)?;
-            return Ok(());
+            return Ok(DynamicMessage::decode(descriptor, &binary[..]).map_err(undecodable)?.encode_to_vec());
         }
         let decoded = wire::decode(tables, table, &binary, 0, &mut MemoryUse::default(), &mut self.budget)
             .map_err(|error| match error {
                 PayloadError::BudgetExhausted => too_expensive(),
                 PayloadError::Invalid { .. } => invalid(&format!("an option is invalid: {error}")),
             })?;
-        let mut printed = self.print_options(&decoded, scope)?;
-        printed.extend(undeclared);
-        options.clear();
-        options.set_field_by_name(
-            UNINTERPRETED,
-            Value::List(printed.iter().map(|it| Value::Message(it.transcode_to_dynamic())).collect()),
+        let mut out = Vec::new();
+        encoding::message::encode_repeated(
+            UNINTERPRETED_NUMBER,
+            &self.print_options(&decoded, scope)?,
+            &mut out,
         );
-        Ok(())
+        out.extend(undeclared);
+        Ok(out)
     }
 
     /// Reads `(a).b = 1` as `[package.a]: {b: 1}` in the text format.

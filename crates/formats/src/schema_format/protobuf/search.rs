@@ -2,11 +2,10 @@
 
 use std::cell::OnceCell;
 
-use prost_reflect::prost_types::FileDescriptorProto;
-
+use super::encoded::decode_file;
 use super::key::{self, Form, Loss, Rules};
 use super::print::INDEX_NOTE;
-use super::{ProtobufSchema, index, repair, source};
+use super::{ProtobufSchema, options, repair, source};
 use crate::schema_format::{KeyLevel, Normalization, Origin, Schema, Search, SearchKey};
 
 /// How a request's key is computed.
@@ -90,9 +89,7 @@ fn plan(schema: &ProtobufSchema, search: Search) -> Vec<(KeyLevel, Recipe, Optio
             add(KeyLevel::Normalized, Rules { loss, ..normalized }, foreign);
         }
     }
-    if index::has_counted_entries(&schema.file.message_type, [&[], &schema.file.extension])
-        && !normalized.is_folded
-    {
+    if schema.has_counted_entries && !normalized.is_folded {
         // These find texts with other indexes, which the client's earlier registry also returned.
         if is_normalized {
             add(KeyLevel::Normalized, folded, lossy);
@@ -104,26 +101,25 @@ fn plan(schema: &ProtobufSchema, search: Search) -> Vec<(KeyLevel, Recipe, Optio
     plan
 }
 
-/// `typed` caches the file with normalized options.
-fn compute(
-    schema: &ProtobufSchema,
-    rules: Rules,
-    typed: &OnceCell<Option<FileDescriptorProto>>,
-) -> Option<String> {
+/// `typed` caches the encoded file with normalized options.
+fn compute(schema: &ProtobufSchema, rules: Rules, typed: &OnceCell<Option<Vec<u8>>>) -> Option<String> {
     match rules.form {
         Form::Text => {
-            // The parsed file has qualified names.
             let text = schema.text.as_deref()?;
             let misread = (rules.loss != Loss::None).then(|| repair::as_confluent_reads(text)).flatten();
-            if rules.loss != Loss::None && misread.is_none() && schema.file.weak_dependency.is_empty() {
+            if rules.loss != Loss::None && misread.is_none() && !schema.has_weak_imports {
                 return None;
             }
-            Some(key::key(&source::parse_leniently(misread.as_deref().unwrap_or(text)).ok()?.0, rules))
+            let file = match misread {
+                Some(text) => source::parse_leniently(&text).ok()?.0,
+                None => decode_file(&schema.unqualified).ok()?,
+            };
+            Some(key::key(&file, rules))
         }
-        Form::Descriptor => Some(key::key(&schema.file, rules)),
+        Form::Descriptor => Some(key::key(&schema.file(), rules)),
         Form::Meaning | Form::Normalized => {
-            let typed = typed.get_or_init(|| schema.with_normalized_options().ok());
-            Some(key::key(typed.as_ref().unwrap_or(&schema.file), rules))
+            let typed = typed.get_or_init(|| options::normalize(&schema.file, &schema.linked).ok());
+            Some(key::key(&decode_file(typed.as_ref().unwrap_or(&schema.file)).ok()?, rules))
         }
     }
 }

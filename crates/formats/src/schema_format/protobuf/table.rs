@@ -16,8 +16,21 @@ pub(super) struct Tables {
     pub(super) messages: Vec<MessageTable>,
     /// The largest [`MessageTable::steps_per_field`].
     pub(super) steps_per_field_max: u64,
-    by_name: BTreeMap<String, usize>,
+    by_name: NameIndex,
     top_level: Siblings,
+}
+
+/// The indexes of [`Tables::messages`], sorted by full name. A map would hold a copy of each name.
+struct NameIndex(Vec<(MessageDescriptor, usize)>);
+
+impl NameIndex {
+    fn get(&self, full_name: &str) -> Option<usize> {
+        Some(self.0[self.0.binary_search_by(|it| it.0.full_name().cmp(full_name)).ok()?].1)
+    }
+
+    fn of(&self, message: MessageDescriptor) -> usize {
+        self.get(message.full_name()).expect("the index has all messages of the pool")
+    }
 }
 
 /// The messages of a file or message, as indexes into [`Tables::messages`].
@@ -65,15 +78,15 @@ pub(super) enum Encoding {
 impl Tables {
     pub(super) fn new(file: &FileDescriptor) -> Result<Tables, SchemaError> {
         let pool = file.parent_pool();
-        let mut by_name = BTreeMap::new();
-        for (index, message) in pool.all_messages().enumerate() {
-            by_name.insert(message.full_name().to_owned(), index);
+        let mut by_name = NameIndex(pool.all_messages().zip(0..).collect());
+        by_name.0.sort_unstable_by(|a, b| a.0.full_name().cmp(b.0.full_name()));
+        let mut messages = Vec::with_capacity(by_name.0.len());
+        for message in pool.all_messages() {
+            messages.push(MessageTable::new(message, &by_name)?);
         }
-        let mut messages: Vec<_> =
-            pool.all_messages().map(|it| MessageTable::new(it, &by_name)).collect::<Result<_, _>>()?;
         require_map_values(&mut messages);
         let steps_per_field_max = messages.iter().map(|it| it.steps_per_field).max().unwrap_or(0);
-        let compiled = file.messages().map(|it| by_name[it.full_name()]).collect();
+        let compiled = file.messages().map(|it| by_name.of(it)).collect();
         let top_level = Siblings { compiled, ..Siblings::default() };
         Ok(Tables { messages, steps_per_field_max, by_name, top_level })
     }
@@ -102,7 +115,7 @@ impl Tables {
     }
 
     pub(super) fn named(&self, full_name: &str) -> Option<&MessageTable> {
-        Some(&self.messages[*self.by_name.get(full_name)?])
+        Some(&self.messages[self.by_name.get(full_name)?])
     }
 
     /// The different messages that clients can mean by an index path. The served text's own numbering comes first.
@@ -136,7 +149,7 @@ impl Tables {
             None => (Vec::new(), &self.top_level),
         };
         let table = self.by_name.get(message.full_name())?;
-        path.push(siblings.served.iter().position(|it| it == table)? as u32);
+        path.push(siblings.served.iter().position(|it| *it == table)? as u32);
         Some(path)
     }
 }
@@ -155,11 +168,8 @@ fn require_map_values(messages: &mut [MessageTable]) {
 }
 
 impl MessageTable {
-    fn new(
-        descriptor: MessageDescriptor,
-        by_name: &BTreeMap<String, usize>,
-    ) -> Result<MessageTable, SchemaError> {
-        let index = |message: MessageDescriptor| by_name[message.full_name()];
+    fn new(descriptor: MessageDescriptor, by_name: &NameIndex) -> Result<MessageTable, SchemaError> {
+        let index = |message| by_name.of(message);
         let declared =
             descriptor.fields().map(|it| (it.number(), it.kind(), it.cardinality(), it.is_group()));
         let extensions =

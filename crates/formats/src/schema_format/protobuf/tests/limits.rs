@@ -154,3 +154,36 @@ fn conversions_are_bounded_in_memory_and_work() {
     );
     assert_contains(&decode(list, &delimited(2, &vec![0; 140_000])).unwrap_err(), "the JSON exceeds");
 }
+
+#[test]
+fn converting_options_links_only_the_messages_that_they_can_contain() {
+    let linked_again = |option_field: &str| {
+        let parsed = proto3(&format!(
+            "import 'google/protobuf/descriptor.proto'; message Unused {{ map<bool, bool> m = 1; }}
+            message Scope {{ Unused u = 1; enum E {{ A = 0; }} message O {{ {option_field} }}
+                extend google.protobuf.FileOptions {{ O o = 5000; }} }}"
+        ));
+        let parsed = (&*parsed as &dyn Any).downcast_ref::<ProtobufSchema>().unwrap();
+        let tables = option_types::without_maps(&parsed.linked).unwrap()?;
+        Some(["Scope.O.MEntry", "Unused"].map(|it| tables.named(it).is_some()))
+    };
+    assert_eq!(linked_again("E e = 1;"), None);
+    assert_eq!(linked_again("map<bool, E> m = 1;"), Some([true, false]));
+}
+
+#[test]
+fn a_decoded_file_is_equal_and_has_no_spare_capacity() {
+    let file =
+        source::parse_text("message M { oneof o { bool a = 1; } message N { optional M m = 1; } }").unwrap();
+    let decoded = decode_file(&encode_file(file.clone())).unwrap();
+    assert_eq!(decoded, file);
+    let message = &decoded.message_type[0];
+    assert_eq!(
+        [
+            decoded.message_type.capacity(),
+            message.oneof_decl.capacity(),
+            message.nested_type[0].field.capacity()
+        ],
+        [1; 3]
+    );
+}

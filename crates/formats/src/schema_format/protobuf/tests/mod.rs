@@ -8,6 +8,7 @@ mod payloads;
 mod schemas;
 mod search;
 
+use prost::Message;
 use prost_reflect::prost_types::DescriptorProto;
 
 use super::*;
@@ -33,7 +34,7 @@ fn parse_stored(text: &str, references: &[(&str, &str)]) -> Arc<dyn Schema> {
 fn compiled(text: &str) -> String {
     let parsed = schema(text);
     let parsed = (&*parsed as &dyn Any).downcast_ref::<ProtobufSchema>().unwrap();
-    BASE64_STANDARD.encode(options::to_descriptor(&parsed.file, &parsed.linked.file).unwrap())
+    BASE64_STANDARD.encode(options::to_descriptor(&parsed.file, &parsed.linked).unwrap())
 }
 
 fn schema(text: &str) -> Arc<dyn Schema> {
