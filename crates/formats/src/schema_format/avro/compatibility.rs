@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
 
 use super::error::quoted;
-use super::model::{AvroSchema, Field, Kind, Name, Node, NodeId};
+use super::model::{AvroSchema, Field, Kind, Name, Node, NodeId, shorten};
 use crate::schema_format::limits::{Budget, INCOMPATIBILITIES_MAX};
 use crate::schema_format::schema::{Incompatibility, SchemaError};
 
@@ -123,6 +123,10 @@ impl<'a> Comparison<'a> {
     fn rank(&mut self, reader: &Node, writer: &Node) -> Result<Match, SchemaError> {
         let aliases = &reader.attributes.aliases;
         self.budget.spend((2 + aliases.len() as u64) * (1 + writer.tag().len() as u64 / 256))?;
+        let has_alias = || {
+            let wanted = shorten(writer.tag(), reader.name.as_ref().map_or("", Name::namespace));
+            aliases.iter().any(|alias| *alias == wanted)
+        };
         Ok(match (&reader.kind, &writer.kind) {
             (Kind::Long, Kind::Int)
             | (Kind::Float, Kind::Int | Kind::Long)
@@ -131,7 +135,7 @@ impl<'a> Comparison<'a> {
             | (Kind::Bytes, Kind::String) => Match::Promotion,
             (read, written) if discriminant(read) != discriminant(written) => Match::None,
             _ if reader.tag() == writer.tag() => Match::Exact,
-            _ if aliases.iter().any(|alias| alias == writer.tag()) => Match::Alias,
+            _ if !aliases.is_empty() && has_alias() => Match::Alias,
             _ if reader.name.as_ref().map(Name::simple) == writer.name.as_ref().map(Name::simple) => {
                 Match::SimpleName
             }

@@ -86,7 +86,7 @@ impl Schema for AvroSchema {
     }
 
     fn record_name(&self, _message: &[u32]) -> Option<&str> {
-        self.nodes[self.root].name.as_ref().map(|name| name.full.as_str())
+        self.nodes[self.root].name.as_ref().map(|name| &*name.full)
     }
 
     fn incompatibilities(

@@ -1,5 +1,8 @@
 //! A parsed schema. Types refer to each other by index, so recursive types need no pointers and dropping a long chain does not recurse.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use super::error::quoted;
 use super::logical::Logical;
 use crate::schema_format::json_text::Json;
@@ -63,18 +66,18 @@ pub(super) struct Field {
 #[derive(Default)]
 pub(super) struct Attributes {
     pub(super) doc: Option<String>,
-    /// A type's aliases are full names.
+    /// A type's aliases are [`shorten`]ed, because each would otherwise hold a copy of its namespace.
     pub(super) aliases: Vec<String>,
     pub(super) properties: Vec<(String, Json)>,
 }
 
 pub(super) struct Name {
-    pub(super) full: String,
+    pub(super) full: Arc<str>,
     simple_at: usize,
 }
 
 impl Name {
-    pub(super) fn new(full: String) -> Name {
+    pub(super) fn new(full: Arc<str>) -> Name {
         Name { simple_at: full.rfind('.').map_or(0, |dot| dot + 1), full }
     }
 
@@ -84,6 +87,26 @@ impl Name {
 
     pub(super) fn namespace(&self) -> &str {
         &self.full[..self.simple_at.saturating_sub(1)]
+    }
+}
+
+/// The only spelling of a full name in a namespace. A leading dot marks a name without a namespace.
+pub(super) fn shorten<'a>(full: &'a str, namespace: &str) -> Cow<'a, str> {
+    match full.rsplit_once('.') {
+        _ if namespace.is_empty() => full.into(),
+        Some((own, simple)) if own == namespace => simple.into(),
+        Some(_) => full.into(),
+        None => format!(".{full}").into(),
+    }
+}
+
+/// The inverse of [`shorten`].
+pub(super) fn expand<'a>(short: &'a str, namespace: &str) -> Cow<'a, str> {
+    match short.rsplit_once('.') {
+        _ if namespace.is_empty() => short.into(),
+        Some(("", simple)) => simple.into(),
+        Some(_) => short.into(),
+        None => [namespace, short].join(".").into(),
     }
 }
 

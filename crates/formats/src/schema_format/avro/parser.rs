@@ -1,10 +1,11 @@
 //! Parses a schema and its references by the rules of Avro's Java library.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::error::quoted;
 use super::logical::Logical;
-use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId};
+use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId, expand, shorten};
 use super::{defaults, java_json, print};
 use crate::schema_format::json_text::Json;
 use crate::schema_format::schema::{PrintStyle, SchemaError, SchemaSource};
@@ -50,7 +51,7 @@ pub(super) fn parse(source: SchemaSource<'_>) -> ParseResult<AvroSchema> {
 struct Parser {
     nodes: Vec<Node>,
     /// The named types by full name, and the primitives without properties by keyword.
-    ids: BTreeMap<String, NodeId>,
+    ids: BTreeMap<Arc<str>, NodeId>,
     /// The types that are used but not yet defined.
     undefined: BTreeSet<NodeId>,
     has_forward_reference: bool,
@@ -121,7 +122,7 @@ impl Parser {
     }
 
     /// Reserves the node of a named type.
-    fn declare(&mut self, full: String) -> NodeId {
+    fn declare(&mut self, full: Arc<str>) -> NodeId {
         let id = self.push(Node { name: Some(Name::new(full.clone())), ..Node::new(Kind::Null) });
         self.ids.insert(full, id);
         self.undefined.insert(id);
@@ -135,7 +136,8 @@ impl Parser {
                 return invalid("a union cannot directly contain a union".to_owned());
             }
             let id = self.node(item, namespace)?;
-            if !tags.insert(self.nodes[id].tag().to_owned()) {
+            let Node { name, kind, .. } = &self.nodes[id];
+            if !tags.insert(name.as_ref().map_or_else(|| kind.keyword().into(), |it| it.full.clone())) {
                 return invalid(format!("the union has {} twice", quoted(self.nodes[id].tag())));
             }
             branches.push(id);
@@ -151,6 +153,8 @@ impl Parser {
             return invalid(format!("{} is the name of a primitive type", quoted(&full)));
         }
         let id = self.ids.get(&full).copied().unwrap_or_else(|| self.declare(full.clone()));
+        // The node shares its name with the key in `ids`.
+        let full = self.nodes[id].name.as_ref().map_or(full, |it| it.full.clone());
         // Schemas that refer to each other can each hold a copy of a common type.
         let previous = (!self.undefined.remove(&id)).then(|| print::definition(&self.nodes, id));
         if previous.is_some() && self.is_strict && id >= self.first_own {
@@ -167,11 +171,9 @@ impl Parser {
 
     fn named_node(&mut self, keyword: &str, json: &Json, name: Name) -> ParseResult<Node> {
         let mut attributes = self.attributes(json, TYPE_KEYS, Some(name.namespace()))?;
-        attributes
-            .aliases
-            .iter()
-            .flat_map(|alias| alias.split('.'))
-            .try_for_each(|part| self.check_name(part))?;
+        for alias in &attributes.aliases {
+            expand(alias, name.namespace()).split('.').try_for_each(|part| self.check_name(part))?;
+        }
         let kind = match keyword {
             "enum" => {
                 attributes.properties.retain(|(key, _)| key != "default");
@@ -263,7 +265,9 @@ impl Parser {
         };
         for alias in &mut aliases {
             match namespace {
-                Some(namespace) => *alias = self.full_name(alias, namespace)?,
+                Some(namespace) => {
+                    *alias = shorten(&self.full_name(alias, namespace)?, namespace).into_owned()
+                }
                 None => check_length(alias)?,
             }
         }
@@ -275,11 +279,10 @@ impl Parser {
         Ok(Attributes { doc, aliases, properties: properties(json, reserved) })
     }
 
-    fn full_name(&mut self, name: &str, namespace: &str) -> ParseResult<String> {
-        let full = match name.rsplit_once('.').unwrap_or((namespace, name)) {
-            ("", simple) => simple.to_owned(),
-            // `format!` would allocate twice the length.
-            (namespace, simple) => [namespace, simple].join("."),
+    fn full_name(&mut self, name: &str, namespace: &str) -> ParseResult<Arc<str>> {
+        let full: Arc<str> = match name.rsplit_once('.').unwrap_or((namespace, name)) {
+            ("", simple) => simple.into(),
+            (namespace, simple) => [namespace, simple].join(".").into(),
         };
         check_length(&full)?;
         self.name_bytes += full.len();

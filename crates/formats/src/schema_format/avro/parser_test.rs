@@ -200,3 +200,14 @@ fn a_default_that_takes_exponential_time_is_rejected() {
         );
     });
 }
+
+#[test]
+fn aliases_hold_no_copy_of_their_namespace() {
+    let (namespace, aliases) =
+        ("n".repeat(1_000), Vec::from_iter((0..1_000).map(|it| format!("\"A{it}\""))).join(","));
+    let text =
+        format!(r#"{{"type":"fixed","name":"{namespace}.F","size":1,"aliases":[".G","m.G",{aliases}]}}"#);
+    let parsed = parse_with(&text, &[], false).unwrap();
+    assert!(parsed.print(PrintStyle::Canonical).ends_with(&format!(r#"[".G","m.G",{aliases}]}}"#)));
+    assert!(parsed.memory_bytes() < 100_000);
+}

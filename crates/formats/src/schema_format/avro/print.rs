@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::defaults;
-use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId};
+use super::model::{Attributes, AvroSchema, Field, Kind, Name, Node, NodeId, expand};
 use crate::schema_format::json_text::{Json, write_string};
 use crate::schema_format::schema::PrintStyle;
 
@@ -164,11 +164,18 @@ impl<'a> Printer<'a> {
         }
         let mut aliases: Vec<&str> = attributes.aliases.iter().map(String::as_str).collect();
         if self.is_normalized {
-            aliases.sort();
+            aliases.sort_by(|a, b| {
+                if a.contains('.') || b.contains('.') {
+                    expand(a, namespace).cmp(&expand(b, namespace))
+                } else {
+                    a.cmp(b)
+                }
+            });
         }
         self.key("aliases");
         self.open('[');
         for alias in aliases {
+            let alias = &*expand(alias, namespace);
             match (namespace, alias.contains('.')) {
                 ("", _) => self.string(alias),
                 (_, true) => self.string(relative_name(alias, namespace)),
