@@ -73,7 +73,14 @@ pub(super) struct Comparison<'a> {
     results: BTreeMap<Goal, (Vec<Finding>, bool)>,
     /// Proven goals in order. Those that may rest on a goal that then fails are withdrawn.
     proven: Vec<Goal>,
-    identical: BTreeMap<(NodeId, NodeId, bool), bool>,
+    /// It can have a million entries, so its keys are [`packed`].
+    identical: BTreeMap<u64, bool>,
+}
+
+/// The limit on a graph's size keeps its ids below 2^31.
+fn packed((writer, reader, is_swapped): (NodeId, NodeId, bool)) -> u64 {
+    assert!(writer.max(reader) < 1 << 31);
+    ((writer as u64) << 32) | ((reader as u64) << 1) | u64::from(is_swapped)
 }
 
 pub(super) fn incompatibilities(
@@ -268,7 +275,7 @@ impl<'a> Comparison<'a> {
         let (mut visited, mut index) = (BTreeSet::new(), 0);
         while let Some(&(pair, _)) = pairs.get(index) {
             self.spend(STEPS_PER_BYTE * 48)?;
-            let known = self.identical.get(&pair).copied();
+            let known = self.identical.get(&packed(pair)).copied();
             let mut is_different = known == Some(false);
             if known.is_none() && visited.insert((pair.0, pair.1)) {
                 let (written, read) = (&self.writer.nodes[pair.0], &self.reader.nodes[pair.1]);
@@ -287,14 +294,14 @@ impl<'a> Comparison<'a> {
             }
             if is_different {
                 while let Some(&(pair, parent)) = pairs.get(index) {
-                    self.identical.insert(pair, false);
+                    self.identical.insert(packed(pair), false);
                     index = parent;
                 }
                 return Ok(false);
             }
             index += 1;
         }
-        self.identical.extend(pairs.into_iter().map(|it| (it.0, true)));
+        self.identical.extend(pairs.into_iter().map(|it| (packed(it.0), true)));
         Ok(true)
     }
 

@@ -18,8 +18,10 @@ type DynamicScope<'a> = BTreeMap<&'a str, Subschema<'a>>;
 struct Compiler<'a> {
     documents: Documents<'a>,
     nodes: Vec<Vec<Rule>>,
-    /// By the addresses of a subschema and of the anchors in its scope.
-    ids: BTreeMap<Vec<usize>, NodeId>,
+    /// By the address of a subschema and the number of its scope.
+    ids: BTreeMap<(usize, usize), NodeId>,
+    /// By the addresses of the anchors. Most schemas have only the empty scope.
+    scope_numbers: BTreeMap<Vec<usize>, usize>,
     pending: Vec<(NodeId, Subschema<'a>, DynamicScope<'a>)>,
     patterns: BTreeMap<&'a str, Arc<Pattern>>,
     is_stored: bool,
@@ -40,9 +42,18 @@ pub(super) fn compile(source: SchemaSource<'_>) -> Result<Graph, SchemaError> {
     }
     let documents = Documents::new(&root, &references, !source.is_stored)?;
     let nodes = vec![Vec::new(), vec![Rule::new(Keyword::Type(0), Vec::new())]];
-    let (ids, pending, patterns, scope, rules) = Default::default();
-    let mut compiler =
-        Compiler { documents, nodes, ids, pending, patterns, is_stored: source.is_stored, scope, rules };
+    let (ids, scope_numbers, pending, patterns, scope, rules) = Default::default();
+    let mut compiler = Compiler {
+        documents,
+        nodes,
+        ids,
+        scope_numbers,
+        pending,
+        patterns,
+        is_stored: source.is_stored,
+        scope,
+        rules,
+    };
     let root = compiler.node(&root)?;
     while let Some((id, schema, scope)) = compiler.pending.pop() {
         compiler.scope = scope;
@@ -78,7 +89,9 @@ impl<'a> Compiler<'a> {
             bytes += 128 + name.len();
         }
         self.documents.size.add(bytes)?;
-        let key = scope.values().chain([&schema]).map(|it| it.value.address()).collect();
+        let (anchors, next) =
+            (scope.values().map(|it| it.value.address()).collect(), self.scope_numbers.len());
+        let key = (schema.value.address(), *self.scope_numbers.entry(anchors).or_insert(next));
         let id = *self.ids.entry(key).or_insert(self.nodes.len());
         if id == self.nodes.len() {
             // Only a dynamic scope can make the compiler read the same text again.
@@ -90,7 +103,10 @@ impl<'a> Compiler<'a> {
     }
 
     fn add(&mut self, keyword: Keyword, subschemas: &[&Value<'_>]) -> Result<(), SchemaError> {
-        let rule = Rule::new(keyword, subschemas.iter().map(|it| self.node(it)).collect::<Result<_, _>>()?);
+        let mut rule = Rule::new(keyword, Vec::with_capacity(subschemas.len()));
+        for subschema in subschemas {
+            rule.children.push(self.node(subschema)?);
+        }
         self.documents.size.add(rule.memory_bytes())?;
         self.rules.push(rule);
         Ok(())

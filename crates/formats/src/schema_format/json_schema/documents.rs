@@ -1,6 +1,7 @@
 //! The documents of a schema: checks the form of their keywords, and resolves `$ref` among them. A URL is only ever a name.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use url::Url;
 
@@ -153,16 +154,17 @@ impl<'a> Subschema<'a> {
 
 /// A document, or a subschema with its own `$id`.
 struct Resource<'a> {
-    url: Url,
+    url: Rc<Url>,
     root: &'a Value<'a>,
-    anchors: BTreeMap<&'a str, Subschema<'a>>,
-    dynamic_anchors: Vec<(&'a str, Subschema<'a>)>,
 }
 
 pub(super) struct Documents<'a> {
     resources: Vec<Resource<'a>>,
     by_name: BTreeMap<&'a str, Subschema<'a>>,
-    by_url: BTreeMap<String, Subschema<'a>>,
+    by_url: BTreeMap<Rc<Url>, Subschema<'a>>,
+    /// By resource and name. A map in each resource would take 500 bytes for its first anchor.
+    anchors: BTreeMap<(usize, &'a str), Subschema<'a>>,
+    dynamic_anchors: BTreeMap<usize, Vec<(&'a str, Subschema<'a>)>>,
     by_address: BTreeMap<usize, Subschema<'a>>,
     /// Whether a malformed keyword is an error.
     is_strict: bool,
@@ -177,11 +179,13 @@ impl<'a> Documents<'a> {
         references: &'a [(&'a str, Value<'a>)],
         is_strict: bool,
     ) -> Result<Documents<'a>, SchemaError> {
-        let (by_name, by_url, by_address) = Default::default();
+        let (by_name, by_url, anchors, dynamic_anchors, by_address) = Default::default();
         let mut documents = Documents {
             resources: Vec::new(),
             by_name,
             by_url,
+            anchors,
+            dynamic_anchors,
             by_address,
             is_strict,
             path: "#".to_owned(),
@@ -210,7 +214,7 @@ impl<'a> Documents<'a> {
     }
 
     pub(super) fn dynamic_anchors(&self, schema: Subschema<'a>) -> &[(&'a str, Subschema<'a>)] {
-        &self.resources[schema.resource].dynamic_anchors
+        self.dynamic_anchors.get(&schema.resource).map_or(&[], Vec::as_slice)
     }
 
     /// A reference's name matches as it is written, or as a URL relative to the enclosing `$id`.
@@ -226,12 +230,12 @@ impl<'a> Documents<'a> {
         } else if let Some(document) = self.by_name.get(name).or(self.by_name.get(reference)) {
             Some(*document)
         } else {
-            self.join(from, name)?.and_then(|url| self.by_url.get(url.as_str()).copied())
+            self.join(from, name)?.and_then(|url| self.by_url.get(&url).copied())
         };
         let Some(mut target) = document else { return Ok(None) };
         let fragment = percent_encoding::percent_decode_str(fragment).decode_utf8_lossy();
         if !fragment.is_empty() && !fragment.starts_with('/') {
-            return Ok(self.resources[target.resource].anchors.get(&*fragment).copied());
+            return Ok(self.anchors.get(&(target.resource, &*fragment)).copied());
         }
         for token in fragment.split('/').skip(1) {
             let member = target.value.get(&token.replace("~1", "/").replace("~0", "~"));
@@ -258,15 +262,15 @@ impl<'a> Documents<'a> {
         url: Url,
         draft: u16,
     ) -> Result<Subschema<'a>, SchemaError> {
-        let name = url.to_string();
-        let resource = self.add_resource(value, url);
+        let url = Rc::new(url);
+        let resource = self.add_resource(value, url.clone());
         let document = self.scan(Subschema { value, draft, resource })?;
-        self.by_url.entry(name).or_insert(document);
+        self.by_url.entry(url).or_insert(document);
         Ok(document)
     }
 
-    fn add_resource(&mut self, root: &'a Value<'a>, url: Url) -> usize {
-        self.resources.push(Resource { url, root, anchors: BTreeMap::new(), dynamic_anchors: Vec::new() });
+    fn add_resource(&mut self, root: &'a Value<'a>, url: Rc<Url>) -> usize {
+        self.resources.push(Resource { url, root });
         self.resources.len() - 1
     }
 
@@ -284,20 +288,22 @@ impl<'a> Documents<'a> {
         let (name, fragment) = id.split_once('#').unwrap_or((id, ""));
         if !name.is_empty()
             && let Some(url) = self.join(schema, name)?
-            && url != self.resources[schema.resource].url
+            && url != *self.resources[schema.resource].url
         {
+            let url = Rc::new(url);
             schema.resource = self.add_resource(schema.value, url.clone());
-            self.by_url.entry(url.into()).or_insert(schema);
+            self.by_url.entry(url).or_insert(schema);
         }
-        let resource = &mut self.resources[schema.resource];
         for anchor in [Some(fragment), schema.text("$anchor"), schema.dynamic_anchor()]
             .into_iter()
             .flatten()
             .filter(|it| !it.is_empty())
         {
-            resource.anchors.entry(anchor).or_insert(schema);
+            self.anchors.entry((schema.resource, anchor)).or_insert(schema);
         }
-        resource.dynamic_anchors.extend(schema.dynamic_anchor().map(|name| (name, schema)));
+        if let Some(name) = schema.dynamic_anchor() {
+            self.dynamic_anchors.entry(schema.resource).or_default().push((name, schema));
+        }
         self.by_address.insert(schema.value.address(), schema);
         self.size.add(64).map(|()| schema)
     }
