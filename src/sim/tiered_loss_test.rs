@@ -590,3 +590,17 @@ fn a_replica_is_not_repaired_from_a_leader_that_ends_below_its_gap() {
         assert_eq!(rig.local_segments(2), [9]);
     });
 }
+
+#[test]
+fn an_empty_follower_does_not_skip_a_segment_whose_object_is_lost() {
+    with_tiering(&["follower.fetch.last.tiered.offset.enable=true"], async |rig| {
+        rig.create(&[1], &[]).await;
+        rig.produce(10).await;
+        rig.until_offset(LATEST_TIERED, 8).await;
+        rig.until_healthy(1).await;
+        rig.store.set_object(&rig.key(3, ".log").unwrap(), None);
+        rig.reassign("t", &[2]).await;
+        assert_eq!(rig.local_segments(2).first(), Some(&3));
+        rig.assert_log(0..10).await;
+    });
+}

@@ -101,6 +101,8 @@ pub(super) struct Fetcher {
     pub(super) unsettled: Vec<Key>,
     /// Tiered partitions that have to skip the records which their leader has only in remote storage.
     pub(super) behind_local_start: BTreeSet<Key>,
+    /// Empty tiered partitions that are not fetched until their leader has checked the remote segments that they would skip.
+    pub(super) awaiting_check: BTreeSet<Key>,
     /// When it is asked again what the leader has deleted of logs without room.
     pub(super) starts_due: Ms,
     /// Partitions that cannot be followed for want of room, each with the epoch: a damaged log has to be cut first.
@@ -132,6 +134,7 @@ impl Fetcher {
             followed: FastMap::default(),
             unsettled: Vec::new(),
             behind_local_start: BTreeSet::new(),
+            awaiting_check: BTreeSet::new(),
             starts_due: 0,
             without_room: BTreeMap::new(),
             room_due: 0,
@@ -150,7 +153,7 @@ impl Fetcher {
             self.look_for_room().await;
             self.ask_bounds().await;
             self.ask_starts().await;
-            if !self.behind_local_start.is_empty() {
+            if !self.behind_local_start.is_empty() || !self.awaiting_check.is_empty() {
                 Box::pin(self.skip_remote_records()).await;
             }
             if let Some(request) = self.plan() {
@@ -256,6 +259,7 @@ impl Fetcher {
         self.followed.shrink_if_sparse();
         self.notices.retract(key);
         self.behind_local_start.remove(&key);
+        self.awaiting_check.remove(&key);
         self.session.forget(key);
         if self.followed.is_empty() {
             self.silent_since = None;
@@ -280,7 +284,9 @@ impl Fetcher {
             let leader_epoch = following.leader_epoch();
             let from = match following.next(now) {
                 // Its time comes: too much has been fetched for replicas that are held back.
-                Next::Fetch { .. } if fetch_delay(partition).is_some() => {
+                Next::Fetch { .. }
+                    if fetch_delay(partition).is_some() || self.awaiting_check.contains(&key) =>
+                {
                     still_unsettled.push(key);
                     None
                 }

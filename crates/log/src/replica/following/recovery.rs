@@ -112,6 +112,13 @@ impl Fetcher {
 
     /// Restarts the logs in `behind_local_start` where their leader says. After a failure the next fetch puts a partition there again.
     pub(super) async fn skip_remote_records(&mut self) {
+        let now = self.fetchers.shared.now();
+        for key in std::mem::take(&mut self.awaiting_check) {
+            match self.followed.get(&key).map(|it| it.following.next(now)) {
+                Some(Next::WaitUntil(_)) => self.awaiting_check.insert(key),
+                _ => self.behind_local_start.insert(key),
+            };
+        }
         let keys: Vec<Key> = std::mem::take(&mut self.behind_local_start).into_iter().collect();
         for some in keys.chunks(Threshold::ConcurrentTruncations.or(CUTS_AT_ONCE)) {
             let this = &*self;
@@ -122,7 +129,8 @@ impl Fetcher {
                     Err(why) => Err(why),
                 };
                 match response {
-                    Ok(response) => Some((key, this.blocking(move || bootstrap::restart_at(&partition, epoch, &response)).await)),
+                    Ok(response) if response.error_code == ErrorCode::OffsetNotAvailable.code() => Some((key, None)),
+                    Ok(response) => Some((key, Some(this.blocking(move || bootstrap::restart_at(&partition, epoch, &response)).await))),
                     Err(why) => {
                         if this.repeats.is_due("tiered") {
                             tracing::warn!("Cannot start the replica of {} at its leader's local log start offset: {why}", partition.name());
@@ -132,12 +140,24 @@ impl Fetcher {
                 }
             });
             for (key, changed) in join_all(restarts).await.into_iter().flatten() {
+                let Some(changed) = changed else {
+                    self.await_check(key);
+                    continue;
+                };
                 if let (Ok(view), Some(followed)) = (&changed, self.followed.get_mut(&key)) {
                     followed.following.skipped_to(view.end);
                 }
                 self.log_changed(key, changed);
             }
         }
+    }
+
+    /// Asks the leader again after a backoff.
+    fn await_check(&mut self, key: Key) {
+        let Some(followed) = self.followed.get_mut(&key) else { return };
+        followed.following.unreachable(self.fetchers.shared.now());
+        self.awaiting_check.insert(key);
+        self.unsettled.push(key);
     }
 
     /// Where logs have no room nothing is fetched for them, and they would not hear what their leader has deleted.

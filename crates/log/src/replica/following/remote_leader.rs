@@ -223,6 +223,8 @@ impl LeaderEndpoint for RemoteLeader {
             let response = self.call(self.lane, 0, &request).await?;
             match response.error_code {
                 0 => Ok(response),
+                // The leader is checking its remote segments, and the fetcher waits for that.
+                code if code == ErrorCode::OffsetNotAvailable.code() => Ok(response),
                 code => Err(EndpointError(ErrorCode::from_answer(code).to_string())),
             }
         })

@@ -24,9 +24,10 @@ impl ReplicaManager {
             let (remote, local) = (partition.remote()?, TieredPartition::new(&partition).local_state().ok()?);
             // A reassignment deletes the local segments that the follower has skipped, and a failing store may not have them.
             let view = remote.cached_view().filter(|_| !remote.tiering.has_problem_with(&remote.key))?;
-            Some(remote.uploaded_to(&view, &local))
+            let end = remote.uploaded_to(&view, &local);
+            (end > local.local_start).then(|| remote.verified_to(&partition).map(|to| to.min(end)))
         };
-        let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Offset::MIN);
+        let offset = request.skips_uploaded.then(uploaded_to).flatten().unwrap_or(Ok(Offset::MIN))?;
         let mut state = partition.lock_for_request()?;
         let is_for_follower = request.leader_epoch != ANY_REPLICA;
         if is_for_follower {

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::prepared_reads::PreparedReads;
 use super::status::{Activity, PartitionGauges, TopicCounters};
 use super::strays::Strays;
+use super::verify::Verified;
 use super::{Tiering, TieringError};
 use crate::config::remote_storage::TopicTiering;
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
@@ -45,6 +46,7 @@ pub(super) struct RemoteState {
     pub(super) is_purged: bool,
     /// Whether remote storage was found to have every offset below the local log.
     pub(super) is_covered: bool,
+    pub(super) verified: Option<Verified>,
     pub(super) gauges: PartitionGauges,
 }
 
