@@ -119,8 +119,8 @@ codes! {
         "Brokers are registered, but do not respond",
         "Check that they run, that their disks do not hang, and that their addresses are reachable.";
     CertificateExpired = "CERTIFICATE_EXPIRED", Problem, None,
-        "Listeners use certificates that have expired, so peers reject new connections",
-        "Renew the certificates. If the files are already new, search the node's log for the rejected reload.";
+        "Listeners use certificates that have expired or are not valid yet, so peers reject new connections",
+        "Check the node's clock, and renew the certificates. If the files are already new, search the node's log for the rejected reload.";
     TrialFailed = "TRIAL_FAILED", Problem, None,
         "Requests that clients need fail",
         "Resolve the error that the evidence names. The broker's log may have more.";

@@ -124,8 +124,12 @@ fn add_certificates(conditions: &mut Conditions, security: &NodeSecurity, now: M
         for it in listener.tls.iter().flat_map(|tls| tls.expiring_certificates(now / 1000)) {
             let code =
                 if it.breaks_handshakes { Code::CertificateExpired } else { Code::CertificateExpiring };
-            let verb = if it.has_expired { "expired" } else { "expires" };
-            conditions.add(code, &format!("{} of listener {name} {verb} on {}", it.subject, it.date));
+            let (verb, date) = match &it.valid_from {
+                Some(start) => ("becomes valid only", start),
+                None if it.has_expired => ("expired", &it.date),
+                None => ("expires", &it.date),
+            };
+            conditions.add(code, &format!("{} of listener {name} {verb} on {date}", it.subject));
         }
     }
 }

@@ -127,6 +127,11 @@ impl<'a> Certificate<'a> {
         Some(codes.map(|code| char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
     }
 
+    /// The start of the validity, as a Unix time in seconds.
+    pub(super) fn valid_from(&self) -> i64 {
+        self.0.validity().not_before.timestamp()
+    }
+
     /// The end of the validity, as a Unix time in seconds.
     pub(super) fn expiry(&self) -> i64 {
         self.0.validity().not_after.timestamp()

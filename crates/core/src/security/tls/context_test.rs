@@ -428,6 +428,18 @@ fn only_certificates_in_use_are_reported_before_they_expire() {
     assert_eq!(expiring(&context(&[node("server")], SERVER), VALID - DAY), [(false, false), (true, false)]);
 }
 
+#[test]
+fn a_certificate_that_is_not_valid_yet_breaks_handshakes() {
+    // The start of 2020.
+    const VALID_FROM: i64 = 1_577_836_800;
+    let server = context(&[node("server")], SERVER);
+    let found = server.expiring_certificates(VALID_FROM - 1);
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert!(found[0].breaks_handshakes && !found[0].has_expired, "{found:?}");
+    assert!(found[0].valid_from.as_ref().is_some_and(|date| date.contains("2020")), "{found:?}");
+    assert!(server.expiring_certificates(VALID_FROM).is_empty());
+}
+
 fn load_truststore(
     env: &Env,
     config: &ListenerConfig,

@@ -1,4 +1,4 @@
-//! Finds the certificates that a listener depends on and that expire soon.
+//! Finds the certificates that a listener depends on and that expire soon or are not valid.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,15 @@ use super::certificate::{Certificate, date};
 
 const WARNING_SECONDS: i64 = 14 * 24 * 3600;
 
-/// A certificate that expires within 14 days, or has expired.
+/// A certificate that expires within 14 days, has expired, or is a leaf that is not valid yet.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ExpiringCertificate {
     pub subject: String,
     pub date: String,
     pub has_expired: bool,
-    /// Every entry of the key store has expired. An expired CA proves no outage: peers may trust another path.
+    /// The start of the validity, if that is in the future.
+    pub valid_from: Option<String>,
+    /// No entry of the key store is valid now. An expired CA proves no outage: peers may trust another path.
     pub breaks_handshakes: bool,
 }
 
@@ -33,14 +35,17 @@ pub(super) fn expiring(chains: &[Vec<&[u8]>], trusted: &[&[u8]], now: i64) -> Ve
             *longest = ca;
         }
     }
-    let are_all_expired = leaves().all(|leaf| leaf.expiry() < now);
-    let in_use =
-        leaves().map(|it| (it, are_all_expired)).chain(authorities.into_values().map(|it| (it, false)));
-    let soon = in_use.filter(|(it, _)| it.expiry() - now <= WARNING_SECONDS);
-    soon.map(|(it, breaks_handshakes)| ExpiringCertificate {
+    let are_all_invalid = leaves().all(|leaf| leaf.expiry() < now || now < leaf.valid_from());
+    // The CA that lasts longest may be a renewal that was installed ahead of time, so only a leaf counts as not valid yet.
+    let in_use = leaves()
+        .map(|it| (it, now < it.valid_from(), are_all_invalid))
+        .chain(authorities.into_values().map(|it| (it, false, false)));
+    let soon = in_use.filter(|(it, is_early, _)| *is_early || it.expiry() - now <= WARNING_SECONDS);
+    soon.map(|(it, is_early, breaks_handshakes)| ExpiringCertificate {
         subject: it.label(),
         date: date(it.expiry().try_into().unwrap_or(0)),
         has_expired: it.expiry() < now,
+        valid_from: is_early.then(|| date(it.valid_from().try_into().unwrap_or(0))),
         breaks_handshakes,
     })
     .collect()

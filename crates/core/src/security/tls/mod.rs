@@ -110,7 +110,7 @@ impl TlsContext {
         self.configs.load().identities.expiries()
     }
 
-    /// The certificates in use that expire within 14 days of `now`, a Unix time in seconds.
+    /// The certificates in use that are not valid yet or expire within 14 days of `now`, a Unix time in seconds.
     pub fn expiring_certificates(&self, now: i64) -> Vec<ExpiringCertificate> {
         let configs = self.configs.load();
         expiry::expiring(&configs.identities.chains(), &configs.trust.certificates(), now)
