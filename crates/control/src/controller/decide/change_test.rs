@@ -137,6 +137,25 @@ fn who_was_eligible_before_that_was_turned_off_leads_only_where_nobody_has_been_
 }
 
 #[test]
+fn an_elr_from_before_the_feature_was_disabled_does_not_count_when_it_is_enabled_again() {
+    let set_level = |cluster: &mut Cluster, level, kind| {
+        let update = FeatureUpdate { name: elr::FEATURE.into(), level, kind };
+        cluster.run(Command::UpdateFeatures { updates: vec![update], validate_only: false }).unwrap();
+    };
+    let mut cluster = Cluster::with_elr(2, 2);
+    cluster.create_on(&[1, 2]);
+    cluster.fence(2);
+    assert_eq!(cluster.shape(), (1, vec![1], vec![2]));
+    set_level(&mut cluster, 0, 2);
+    // From here on, broker 1 acknowledges records that broker 2 lacks.
+    cluster.set(ConfigResource::topic("t"), "min.insync.replicas", "1");
+    set_level(&mut cluster, 1, 1);
+    cluster.fence(1);
+    cluster.unfence(2);
+    assert_eq!(cluster.shape(), (NO_LEADER, vec![], vec![1]));
+}
+
+#[test]
 fn min_insync_replicas_can_be_lowered_however_many_partitions_lack_a_replica() {
     let mut cluster = Cluster::with_elr(2, 2);
     for name in ["a", "b"] {

@@ -44,6 +44,8 @@ pub(super) fn before_turning_on(facts: &Facts<'_>) -> Vec<MetadataRecord> {
         resource.kind == ResourceType::Broker && !resource.name.is_empty() && values.contains_key(MIN_ISR)
     });
     records.extend(brokers.map(|(resource, _)| record(&resource.name, None)));
+    // While the feature was off, neither a lower `min.insync.replicas` nor an unclean shutdown removed a replica from the ELR.
+    records.extend(clear_where_in_sync(facts.image.topics().iter()));
     records
 }
 
@@ -86,8 +88,13 @@ pub(super) fn after_changes(facts: &Facts<'_>, changes: &[MetadataRecord]) -> Ve
             concerned.extend(topics.iter().map(|topic| (topic.id, topic)));
         }
     }
+    clear_where_in_sync(concerned.into_values())
+}
+
+/// Clears the ELR of each partition of `topics` that has an ISR, whose leader can acknowledge records without the ELR.
+fn clear_where_in_sync<'a>(topics: impl Iterator<Item = &'a Arc<Topic>>) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for topic in concerned.values() {
+    for topic in topics {
         let eligible = topic.iter().filter(|(_, p)| !p.elr.is_empty() && !p.isr.is_empty());
         records.extend(eligible.map(|(partition_id, _)| {
             let eligible_leader_replicas = Some(Vec::new());
