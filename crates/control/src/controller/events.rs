@@ -224,16 +224,21 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
             ended.add_if(old.is_reassigning() && !new.is_reassigning(), || {
                 format!("{} on {}", name(), id_list(&new.replicas))
             });
-            if has_new_leader
-                && !old.isr.contains(&new.leader)
-                && !old.elr.contains(&new.leader)
+            // A cancelled reassignment can leave the ISR to a fenced broker, whose later election looks clean.
+            let successor = match new.leader {
+                NO_LEADER => new.isr.first().copied(),
+                leader => has_new_leader.then_some(leader),
+            };
+            if let Some(leader) = successor
+                && !old.isr.contains(&leader)
+                && !old.elr.contains(&leader)
                 && new.recovering
                 && !is_return_of_only_replica(image, old)
             {
                 stats.unclean_elections.add(1);
                 unclean += 1;
                 if unclean <= LINES_MAX {
-                    let (name, leader) = (name(), new.leader);
+                    let name = name();
                     tracing::warn!(
                         "Unclean leader election for {name}: broker {leader} was not in the ISR, so records may be lost"
                     );
@@ -256,5 +261,45 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
         routine.iter().filter_map(|(verb, it)| Some(format!("{verb} {}", it.summary()?))).collect();
     if !lines.is_empty() {
         tracing::info!("{}", lines.join(". "));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::metadata::test_image::image_of;
+    use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
+
+    #[test]
+    fn an_isr_of_an_out_of_sync_replica_counts_as_one_unclean_election() {
+        let topic_id = Uuid::from_u128(1000);
+        let partition = PartitionRecord {
+            partition_id: 0,
+            topic_id,
+            replicas: vec![1, 2],
+            isr: vec![2],
+            leader: 2,
+            directories: vec![Uuid::nil(); 2],
+            ..PartitionRecord::default()
+        };
+        let mut image = image_of(&[TopicRecord { name: "t".into(), topic_id }.into(), partition.into()]);
+        let stats = ControllerStats::default();
+        // Broker 1 is fenced at first, and is elected when it returns.
+        for leader in [NO_LEADER, 1] {
+            let change = MetadataRecord::from(PartitionChangeRecord {
+                partition_id: 0,
+                topic_id,
+                leader,
+                isr: Some(vec![1]),
+                leader_recovery_state: 1,
+                ..PartitionChangeRecord::default()
+            });
+            let mut delta = MetadataDelta::from(&image);
+            image.apply(&change, &mut delta).unwrap();
+            log_partitions(&delta, &image, &stats);
+            assert_eq!(stats.unclean_elections.get(), 1, "leader {leader}");
+        }
     }
 }

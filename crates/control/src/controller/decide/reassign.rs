@@ -131,7 +131,9 @@ fn cancel(
             ));
         }
         if eligible.is_empty() {
+            // This is an unclean election, and is reported as one.
             change.isr = vec![first];
+            change.recovering = true;
         }
     }
     Ok(change.record())

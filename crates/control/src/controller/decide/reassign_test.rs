@@ -188,6 +188,7 @@ fn giving_up_loses_nothing_unless_that_is_allowed() {
     cluster.set(ConfigResource::topic("t"), "unclean.leader.election.enable", "true");
     cluster.reassign(None).unwrap();
     assert_eq!(shape(&cluster), (vec![1], vec![], vec![], vec![1], -1));
+    assert!(cluster.partition().recovering, "the election is unclean");
     cluster.unfence(1);
     assert_eq!(cluster.partition().leader, 1);
 }
