@@ -199,6 +199,20 @@ def test_a_transaction_that_ended_while_the_topic_was_deleted_is_reported(cluste
     assert [it.value() for it in records(cluster, name)] == [b"before", b"after"]
 
 
+def test_an_open_transaction_is_not_reported_as_ended_under_a_new_name(cluster, cli, name):
+    create_topics(cluster, name, replicas=3, config=KEPT)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(name, b"open")
+    assert producer.flush(60) == 0
+    delete(cluster, name)
+    (restored,) = cli.items("topics", "restore", name, "--as", f"{name}.old")
+    (note,) = (note for note in restored["notes"] if f"txn abort --topic {name}.old " in note)
+    assert "was open when the topic was deleted, and cannot continue" in note
+    producer.abort_transaction(60)
+
+
 def test_listing_restoring_and_purging_need_acls(cluster, cli, name, tmp_path):
     settings = tmp_path / "alice.properties"
     settings.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={LOGIN}\n")

@@ -126,7 +126,7 @@ pub async fn restore_notes(client: &AdminClient, topic: &RestoredTopic) -> Vec<S
     notes
 }
 
-/// Adds notes about partitions without a leader, and about transactions that ended while the topic was deleted.
+/// Adds notes about partitions without a leader, and about transactions whose marker the restored topic will never get.
 async fn check_partitions(
     client: &AdminClient,
     name: &str,
@@ -155,8 +155,9 @@ async fn check_partitions(
     }
     notes.extend(hanging.iter().take(HANGING_NOTES_MAX).map(|(index, producer, offset)| {
         format!(
-            "A transaction of producer {producer} ended while the topic was deleted, and blocks read_committed consumers of \
-             {name}-{index}. Abort it with `ottla txn abort --topic {name} --partition {index} --start-offset {offset}`"
+            "A transaction of producer {producer} was open when the topic was deleted, and cannot continue. It blocks \
+             read_committed consumers of {name}-{index}. Abort it with \
+             `ottla txn abort --topic {name} --partition {index} --start-offset {offset}`"
         )
     }));
     if hanging.len() > HANGING_NOTES_MAX {
