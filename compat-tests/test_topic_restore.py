@@ -213,6 +213,14 @@ def test_an_open_transaction_is_not_reported_as_ended_under_a_new_name(cluster, 
     producer.abort_transaction(60)
 
 
+def test_restoring_the_schemas_under_another_name_warns_of_an_empty_registry(cluster, cli):
+    create_topics(cluster, "_schemas", replicas=3, config={**KEPT, "cleanup.policy": "compact"})
+    delete(cluster, "_schemas")
+    assert "registry" not in cli.run("topics", "restore", "_schemas").stderr
+    delete(cluster, "_schemas")
+    assert "starts again at id 1" in cli.run("topics", "restore", "_schemas", "--as", "old-schemas").stderr
+
+
 def test_listing_restoring_and_purging_need_acls(cluster, cli, name, tmp_path):
     settings = tmp_path / "alice.properties"
     settings.write_text(f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={LOGIN}\n")

@@ -37,6 +37,8 @@ pub struct RestoredTopic {
     pub partition_count: i32,
     /// The age at which its records are deleted; -1 if they never are.
     pub(crate) retention_ms: Ms,
+    /// Its name when it was deleted.
+    old_name: String,
 }
 
 /// The deleted topics of one name, or all, by name and then newest first.
@@ -72,6 +74,7 @@ pub async fn restore(
         id: TopicId(response.topic_id),
         partition_count: response.partition_count,
         retention_ms: response.retention_ms,
+        old_name: name.to_owned(),
     })
 }
 
@@ -111,6 +114,13 @@ pub async fn restore_notes(client: &AdminClient, topic: &RestoredTopic) -> Vec<S
         "The groups' committed offsets were deleted with the topic. Consumers start at auto.offset.reset unless you reset their offsets"
             .to_owned(),
     ];
+    if topic.old_name == "_schemas" && topic.name != topic.old_name {
+        notes.push(format!(
+            "The schema registry reads only _schemas, so it does not serve the schemas in {}. If _schemas does not exist, the \
+             registry is empty and starts again at id 1, and stored records can be decoded with the wrong schemas",
+            topic.name
+        ));
+    }
     if topic.retention_ms >= 0 {
         notes.push(format!(
             "Retention applies again: records older than retention.ms={} are deleted at the next check",
