@@ -62,7 +62,6 @@ fn translated(text: &str) -> Result<String, String> {
     let mut rest = text;
     while let Some(at) = rest.find('\\') {
         let (before, escape) = rest.split_at(at);
-        check_flags(before)?;
         out.push_str(before);
         if let Some(quoted) = escape.strip_prefix("\\Q") {
             let (literal, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
@@ -81,8 +80,9 @@ fn translated(text: &str) -> Result<String, String> {
             rest = &escape[end..];
         }
     }
-    check_flags(rest)?;
     out.push_str(rest);
+    // The check reads what the engine will read: removing a quote can form a flag, as in `(?\Qu\E)`.
+    check_flags(&out)?;
     Ok(out)
 }
 
@@ -120,14 +120,22 @@ fn category(escape: &str) -> Option<(bool, &'static str, &str)> {
     Some((is_inverse, characters, after))
 }
 
-/// Refuses settings such as `(?u)`. `part` is without escapes, so that each `(` in it opens a group.
-fn check_flags(part: &str) -> Result<(), String> {
-    let flags =
-        |group: &str| group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').collect::<String>();
-    match part.split("(?").skip(1).map(flags).find(|flags| flags.contains(UNKNOWN_FLAGS)) {
-        Some(flags) => Err(format!("unrecognized flag in `(?{flags}`")),
-        None => Ok(()),
+/// Rejects flags such as `(?u)` in a translated expression.
+fn check_flags(text: &str) -> Result<(), String> {
+    let mut chars = text.chars();
+    while let Some(next) = chars.next() {
+        if next == '\\' {
+            chars.next();
+        } else if next == '('
+            && let Some(group) = chars.as_str().strip_prefix('?')
+        {
+            let flags: String = group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').collect();
+            if flags.contains(UNKNOWN_FLAGS) {
+                return Err(format!("unrecognized flag in `(?{flags}`"));
+            }
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -177,6 +185,14 @@ mod tests {
             ["(a", "a)(b", "[", "a{2,1}", "*", r"\", "(a{1000}){1000}", "(?iu)a", "(?x)a", &deep, &long]
         {
             assert!(Pattern::new(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_quote_does_not_hide_a_flag() {
+        for text in [r"(?\Qu\E)a", r"(?i\Q\Eu)a", r"(\Q\E?u:a)", r"(?\Qx\E)a", r"\\(?u)a"] {
+            let why = Pattern::new(text).unwrap_err();
+            assert!(why.starts_with("unrecognized flag"), "{text}: {why}");
         }
     }
 
