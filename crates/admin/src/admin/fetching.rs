@@ -14,7 +14,7 @@ use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::{FetchRequest, ListOffsetsRequest};
-use crate::types::{Ms, NodeId, Offset, TopicPartition};
+use crate::types::{ErrorCode, Ms, NodeId, Offset, TopicPartition};
 use crate::wire::batch::{BatchError, batches};
 use crate::wire::control::ControlType;
 
@@ -128,6 +128,23 @@ pub(super) async fn fetch(
         }
     }
     results
+}
+
+/// Fetches one partition. The response to a throttled fetch has no partition, which gives THROTTLING_QUOTA_EXCEEDED.
+pub(super) async fn fetch_one(
+    client: &AdminClient,
+    leaders: &Leaders,
+    partition: &TopicPartition,
+    offset: Offset,
+    options: FetchOptions,
+) -> Result<PartitionData, AdminError> {
+    let mut results = fetch(client, leaders, &[(partition, &offset)], options).await;
+    let Some(result) = results.pop() else {
+        return Err(
+            KafkaError::new(ErrorCode::ThrottlingQuotaExceeded, "the broker throttled the fetch").into()
+        );
+    };
+    result.map(|(_, data)| data)
 }
 
 /// Passes the records from `position` to `end` to `take`, and advances `position`. A record for which `take` returns false stays

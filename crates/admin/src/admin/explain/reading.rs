@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::probe::{self, SLOW};
 use crate::admin::fetching::{self, FetchOptions};
-use crate::admin::items::{Partition, only};
+use crate::admin::items::Partition;
 use crate::admin::leaders::Leaders;
 use crate::admin::{AdminClient, AdminError, transactions};
 use crate::schema::api::fetch_response::PartitionData;
@@ -60,10 +60,14 @@ async fn read(client: &AdminClient, (topic, index): &Partition, offset: Offset) 
     let fetching = async {
         let leaders = Leaders::fetch(client, Some(std::slice::from_ref(topic)), false).await?;
         let partition = TopicPartition::new(topic.as_str(), *index);
-        only(fetching::fetch(client, &leaders, &[(&partition, &offset)], OPTIONS).await)?
+        fetching::fetch_one(client, &leaders, &partition, offset, OPTIONS).await
     };
     match probe::within(client, SLOW, Box::pin(fetching)).await {
-        Ok((_, data)) => classify(&data),
+        Ok(data) => classify(&data),
+        // The quota of this user says nothing about other consumers.
+        Err(AdminError::Kafka(error)) if error.code == ErrorCode::ThrottlingQuotaExceeded => {
+            Reading::Unknown("this user's quota throttled the fetch".to_owned())
+        }
         Err(AdminError::Kafka(error)) => Reading::Failed(error.code),
         Err(error) => Reading::Unknown(error.to_string()),
     }

@@ -225,12 +225,7 @@ async fn read_back(
     value: &[u8],
 ) -> Result<(), AdminError> {
     let options = FetchOptions { max_wait_ms: 500, partition_bytes: PARTITION_BYTES, read_committed: true };
-    let results = fetching::fetch(client, leaders, &[(partition, &offset)], options).await;
-    // The response to a throttled fetch has no partition.
-    if results.is_empty() {
-        return Err(throttled("the broker throttled the fetch"));
-    }
-    let (_, data) = only(results)??;
+    let data = fetching::fetch_one(client, leaders, partition, offset, options).await?;
     check_partition(partition, data.error_code, None)?;
     let (mut position, mut is_same) = (offset, None);
     let read =

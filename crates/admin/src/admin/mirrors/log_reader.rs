@@ -2,16 +2,20 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use tokio::time::{Instant, sleep};
 
 use crate::admin::fetching::{self, FetchOptions};
-use crate::admin::items::only;
+use crate::admin::items::has_code;
 use crate::admin::leaders::{Leaders, awaiting_failover, check_partition};
 use crate::admin::record::{self, OwnedHeader};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId, TopicPartition};
 use crate::wire::batch::{Batch, BatchError};
+
+const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Content {
@@ -83,8 +87,17 @@ impl<'a> LogReader<'a> {
             partition_bytes: fetching::PARTITION_BYTES,
             read_committed: false,
         };
-        let wanted = [(&self.partition, &self.unread.start)];
-        let (_, data) = only(fetching::fetch(self.client, self.leader, &wanted, options).await)??;
+        let deadline = Instant::now() + Duration::from_millis(self.client.timeout_ms().unsigned_abs().into());
+        // A throttled fetch is repeated here, because a caller's retry would read from the start and exhaust the quota again.
+        let data = loop {
+            let result =
+                fetching::fetch_one(self.client, self.leader, &self.partition, self.unread.start, options)
+                    .await;
+            if !has_code(&result, ErrorCode::ThrottlingQuotaExceeded) || Instant::now() >= deadline {
+                break result?;
+            }
+            sleep(THROTTLE_PAUSE).await;
+        };
         check_partition(&self.partition, data.error_code, None)?;
         Ok(data.records.unwrap_or_default())
     }
