@@ -36,8 +36,10 @@ FRAME = MIRROR_JSON + KIB
 CONTROLLER_FRAME, RAFT_KEYS = 64 * MIB, range(10000, 10004)
 # The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/limitations.md lists them.
 MISSES = {
-    **{f"protobuf-{it}": 75 for it in ["messages", "fields", "small-messages", "maps", "names", "references"]},
-    "protobuf-descriptor": 110, "protobuf-descriptor-compared": 160, "json-resources": 60, "json-resources-compared": 90, "avro-names-compared": 55,
+    **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references", "descriptor"]},
+    "protobuf-descriptor-compared": 105, "protobuf-small-messages-compared": 120, "protobuf-names-compared": 130, "protobuf-option-names-compared": 165,
+    "json-resources": 60, "json-resources-compared": 60, "json-subschemas": 50, "json-subschemas-compared": 90,
+    "avro-namespace": 70, "avro-namespace-compared": 85, "plan": 75,
 }
 
 
@@ -235,12 +237,15 @@ URL_ROUTES = [
       contexts/{context}""".split()),
 ]
 # All entrances share the parsers. One gets every shape, and the others get the most expensive shape of each format.
-WORST_SHAPES = ["avro-names", "json-resources", "protobuf-descriptor"]
+WORST_SHAPES = ["avro-namespace", "json-resources", "protobuf-descriptor"]
+# These take more only beside a stored version: for the comparison, or for the keys by which it is searched.
+COMPARED_SHAPES = ["json-subschemas", "protobuf-small-messages", "protobuf-names", "protobuf-option-names"]
 REGISTRY = [
     *map(longest_url, URL_ROUTES),
     *map(largest_settings, SETTINGS_ROUTES),
     *(largest_schema(REGISTER, name, False) for name in SHAPES),
     *(largest_schema(route, name, True) for route in SCHEMA_ROUTES for name in WORST_SHAPES),
+    *(largest_schema(REGISTER, name, True) for name in COMPARED_SHAPES),
     *(largest_contract(route, name) for route in SCHEMA_ROUTES for name in CONTRACTS),
 ]
 
@@ -581,7 +586,9 @@ def measure(node, case, extra):
 
 @pytest.mark.long
 @pytest.mark.parametrize("case", INPUTS, ids=lambda it: it.name)
-def test_the_largest_input_takes_bounded_memory_and_one_beyond_is_rejected(idle_node, case):
+def test_the_largest_input_takes_bounded_memory_and_one_beyond_is_rejected(idle_node, case, monkeypatch):
+    # A redirect repeats a field of the form in its Location header.
+    monkeypatch.setattr(http.client, "_MAXLINE", BODY)
     node, bound = idle_node(case), max(10 * case.limit, RESOLUTION, MISSES.get(case.shape, 0) * MIB)
     case.set_up(node)
     _, rejection, peak = measure(node, case, 1)

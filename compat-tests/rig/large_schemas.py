@@ -95,6 +95,8 @@ SHAPES = {
     "avro-symbols": Shape("AVRO", lambda n: '{"type":"enum","name":"e","symbols":[' + each('"@"', n, ",") + "]}", JSON_VALUES - 4, VALUES),
     "avro-objects": Shape("AVRO", lambda n: '{"type":"int","p":[' + chains('{"a":', "}", "0", n) + "]}", JSON_VALUES - 3, VALUES),
     "avro-names": Shape("AVRO", lambda n: avro_enum("n" * 1000 + ".e", n), most_names((16 << 20) - 1002, 1001), "in total"),
+    "avro-namespace": Shape("AVRO", lambda n: avro_record(each('{"name":"@","type":{"type":"fixed","name":"@","size":1}}', n, ","), "n" * 1020 + ".r"),
+                            most_names((16 << 20) - 1022, 1021), "in total"),
     "avro-references": Shape("AVRO", padded('{"type":"array","items":"r0","p":"', '"}'), SCHEMA_BYTES, BYTES,
                              documented_references('{"type":"fixed","name":"r#","size":1,"doc":"', '"}')),
     "json-text": Shape("JSON", padded('{"const":"', '"}'), SCHEMA_BYTES, BYTES),
