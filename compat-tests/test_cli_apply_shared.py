@@ -75,12 +75,6 @@ def test_pruning_keeps_the_records_that_a_failback_saved(admin):
     assert done.stdout == "Deleted topic f-a.diverged-x\n" and all(f"Keeping topic {name}: a failback" in done.stderr for name in saved)
 
 
-def test_pruning_warns_before_it_removes_flush_messages(admin):
-    settle(admin, {"topics": [{"name": "sync-a", "config": {"flush.messages": 1}}]})
-    done = apply(admin, {"scope": {"topics": "sync-*"}, "topics": [{"name": "sync-a"}]}, "--prune", "--dry-run", status=None)
-    assert "flush.messages" in done.stdout and "a power loss can lose them" in done.stdout, done.stdout
-
-
 def test_guards_stay_and_a_protected_topic_fails_the_whole_run(admin):
     guards = {"deletion.protection.enable": "true", "deletion.grace.ms": "1d"}
     settle(admin, {"topics": [{"name": "g-ledger", "config": guards}]})

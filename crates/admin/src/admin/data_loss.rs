@@ -205,9 +205,6 @@ pub fn consequence(
         "min.compaction.lag.ms" | "max.compaction.lag.ms" if shrinks && compacts => {
             "Compaction deletes the earlier records of each key sooner."
         }
-        "flush.messages" if old.and_then(limit).unwrap_or(1) == 1 && new.and_then(limit) != Some(1) => {
-            "Records may be acknowledged before they are synced to disk, so a power loss can lose them."
-        }
         "remote.storage.enable" if gains("false") => "Records that are only in remote storage are deleted.",
         "unclean.leader.election.enable" if gains("true") => {
             "A replica outside the ISR can become the leader, and the records that it lacks are lost."
@@ -278,7 +275,6 @@ mod tests {
             ("delete.retention.ms", "10", "9"),
             ("min.compaction.lag.ms", "10", "0"),
             ("max.compaction.lag.ms", "10", "1"),
-            ("flush.messages", "1", "9223372036854775807"),
             ("remote.storage.enable", "true", "FALSE"),
             ("unclean.leader.election.enable", "false", "true"),
         ] {
