@@ -39,7 +39,6 @@ mod tests {
     use std::path::Path;
 
     use super::check_active_segment;
-    use crate::config::topic::Durability;
     use crate::env::Disk as _;
     use crate::replica::test_cluster::Cluster;
     use crate::types::{ErrorCode, TopicPartition};
