@@ -604,3 +604,20 @@ fn an_empty_follower_does_not_skip_a_segment_whose_object_is_lost() {
         rig.assert_log(0..10).await;
     });
 }
+
+#[test]
+fn a_read_of_another_segment_does_not_hide_a_lost_object() {
+    with_tiering(&[], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        rig.until_healthy(1).await;
+        let key = rig.key(3, ".log").unwrap();
+        let object = rig.store.object(&key);
+        rig.store.set_object(&key, None);
+        assert_eq!(rig.fetch_some(3).await, Err(ErrorCode::KafkaStorageError));
+        assert_eq!(rig.fetch_some(6).await.unwrap().offsets[0], 6);
+        assert!(rig.replicas(1).tiering_problem().is_some_and(|it| it.contains("is missing")));
+        rig.store.set_object(&key, object);
+        rig.assert_log(0..10).await;
+        assert_eq!(rig.replicas(1).tiering_problem(), None);
+    });
+}

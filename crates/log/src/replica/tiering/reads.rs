@@ -105,7 +105,9 @@ async fn prepare(
     bytes_max: u32,
 ) {
     let (tiering, started) = (&remote.tiering, Instant::now());
-    let result = remote.reported(remote.read_records(&partition, key, end, bytes_max).await);
+    let result = remote.read_records(&partition, key, end, bytes_max).await;
+    remote.note_fetch(key.0, &result);
+    let result = remote.reported(result);
     if result.is_err() {
         // Clients retry these errors at once (KAFKA-19599).
         sleep_until(started + tiering.settings().fetch_wait).await;
@@ -128,9 +130,27 @@ async fn prepare(
 }
 
 impl RemoteLog {
+    fn note_fetch(&self, offset: Offset, result: &Result<Records, TieringError>) {
+        let mut state = self.state.lock();
+        state.failed_fetch = match result {
+            Ok(records) => state
+                .failed_fetch
+                .filter(|(failed, _)| !(offset..records.batches.next_offset).contains(failed)),
+            Err(TieringError::Superseded) => state.failed_fetch,
+            Err(_) => Some((offset, Instant::now())),
+        };
+    }
+
+    /// Whether a consumer may still be retrying a failed fetch. Reads of other offsets must not make the partition look healthy meanwhile.
+    fn has_failing_fetch(&self) -> bool {
+        let period = self.tiering.store().map_or(Duration::ZERO, |store| 2 * store.timeout());
+        self.state.lock().failed_fetch.is_some_and(|(_, at)| at.elapsed() <= period)
+    }
+
     /// Counts and logs a failed read, and returns the client's error.
     pub(super) fn reported<T>(&self, result: Result<T, TieringError>) -> Result<T, ErrorCode> {
         let (outcome, result) = match result {
+            Ok(value) if self.has_failing_fetch() => return Ok(value),
             Ok(value) => (Ok(()), Ok(value)),
             Err(error) => {
                 let code = error.code();

@@ -47,6 +47,8 @@ pub(super) struct RemoteState {
     /// Whether remote storage was found to have every offset below the local log.
     pub(super) is_covered: bool,
     pub(super) verified: Option<Verified>,
+    /// The offset and time of the last failed fetch, until a fetch returns that offset.
+    pub(super) failed_fetch: Option<(Offset, Instant)>,
     pub(super) gauges: PartitionGauges,
 }
 
