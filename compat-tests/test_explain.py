@@ -303,6 +303,7 @@ def test_a_throttled_reassignment_and_an_offline_broker(cluster, cli, name):
         cli.expect(("topic", moving), INCOMPLETE="No leader for partition 0", NO_LEADER="problem")
         cli.expect(("partition", f"{local}-0"), TRANSACTION_COORDINATOR_OFFLINE="Do not abort it.*explain partition __transaction_state-")
         assert cli.errors("txn", "find-hanging", local, "--older-than", "0s") == ["COORDINATOR_NOT_AVAILABLE"]
+        assert "The list may be incomplete" in cli.run("txn", "list").stderr
     finally:
         cluster.start()
     producer.commit_transaction(60)

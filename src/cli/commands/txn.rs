@@ -6,6 +6,7 @@ use super::values::{self, TopicSelection};
 use super::{CommonArgs, Context, json};
 use crate::admin::items::{Partition, PartitionResults, item_error};
 use crate::admin::{AdminClient, AdminError, topics, transactions};
+use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::schema::api::describe_producers_response::ProducerState;
 use crate::telemetry::text::json_value;
 use crate::types::Ms;
@@ -84,6 +85,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TxnArgs) -> Result<(), 
                 &items.collect::<Vec<_>>(),
                 &["transactional_id", "state", "producer_id", "coordinator"],
             );
+            warn_of_offline_coordinators(cx, client).await?;
         }
         Action::Describe { transactional_ids } => describe(cx, client, transactional_ids).await,
         Action::Producers { topics } => {
@@ -126,6 +128,19 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TxnArgs) -> Result<(), 
                 "Pass a transactional id, or --topic, --partition and --start-offset".to_owned(),
             ));
         }
+    }
+    Ok(())
+}
+
+/// ListTransactions omits the ids of an offline coordinator without an error.
+async fn warn_of_offline_coordinators(cx: &Context<'_>, client: &AdminClient) -> Result<(), AdminError> {
+    let described = topics::describe(client, Some(&[TRANSACTION_STATE.to_owned()])).await?;
+    let partitions = described.iter().flat_map(|topic| &topic.partitions);
+    let offline = partitions.filter(|it| it.leader.is_none()).count();
+    if offline > 0 {
+        cx.out.warn_once(&format!(
+            "The list may be incomplete: {TRANSACTION_STATE} has no leader for {offline} of its partitions"
+        ));
     }
     Ok(())
 }
