@@ -6,8 +6,9 @@
 mod secure;
 
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::{ExitCode, ExitStatus, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -241,6 +242,7 @@ async fn supervise(
     let (lines, mut printed) = mpsc::channel::<(u16, Arc<str>)>(LINES_MAX);
     let mut nodes = JoinSet::new();
     let stops = watch::Sender::new(());
+    let has_failed = Arc::new(AtomicBool::new(false));
     for member in members {
         let mut child = start(member, cluster_id, args)?;
         let pid = child.id().unwrap_or_default();
@@ -252,6 +254,7 @@ async fn supervise(
             nodes.spawn(forward(member.id, err, lines.clone()));
         }
         let (id, lines, mut stop) = (member.id, lines.clone(), stops.subscribe());
+        let has_failed = Arc::clone(&has_failed);
         nodes.spawn(async move {
             let ended = loop {
                 tokio::select! {
@@ -260,6 +263,9 @@ async fn supervise(
                     Ok(()) = stop.changed() => tell(&child),
                 }
             };
+            if !ended.as_ref().is_ok_and(ExitStatus::success) {
+                has_failed.store(true, Ordering::Relaxed);
+            }
             let ended = match ended {
                 Ok(status) => format!("node {id} exited: {status}"),
                 Err(e) => format!("cannot wait for node {id}: {e}"),
@@ -269,14 +275,21 @@ async fn supervise(
     }
     drop(lines);
     let (mut serving, mut addresses) = (0, Vec::new());
+    let mut is_stopping = false;
     loop {
         tokio::select! {
             biased;
-            _ = terminate.recv() => stops.send_replace(()),
+            _ = terminate.recv() => {
+                is_stopping = true;
+                stops.send_replace(());
+            }
             // From a terminal it goes to the nodes as well.
-            _ = interrupt.recv() => stops.send_replace(()),
+            _ = interrupt.recv() => {
+                is_stopping = true;
+                stops.send_replace(());
+            }
             line = printed.recv() => {
-                let Some((id, line)) = line else { return Ok(ExitCode::SUCCESS) };
+                let Some((id, line)) = line else { break };
                 say(&format!("[{id}] {line}"));
                 for start in [REGISTRY_LINE, CONSOLE_LINE] {
                     if let Some((_, rest)) = line.split_once(start).filter(|_| id == 1) {
@@ -295,6 +308,11 @@ async fn supervise(
             }
         }
     }
+    if has_failed.load(Ordering::Relaxed) && !is_stopping {
+        let why = "No node is running any more. The last lines of each node have the cause";
+        return Err(CliError::Other(why.to_owned()));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn bootstrap_servers(members: &[Member]) -> String {
