@@ -19,3 +19,19 @@ def test_the_command_fails_when_its_nodes_fail(tmp_path):
     done = dev_cluster(tmp_path / "cluster", free_port(6), "--override", "num.partitions=many")
     assert done.stdout.count("exited: exit status: 1") == 3, done.stdout
     assert done.returncode == 1 and "No node is running" in done.stderr, done
+
+
+@pytest.mark.parametrize("relocate", [shutil.copytree, shutil.move])
+def test_a_copied_or_moved_cluster_does_not_use_the_original_directory(tmp_path, relocate):
+    original, other, link, port = tmp_path / "original", tmp_path / "other", tmp_path / "link", free_port(9)
+    # With --secure, --prepare also formats the nodes.
+    options = ["--secure", "--prepare"]
+    assert dev_cluster(original, port, *options).returncode == 0
+    link.symlink_to(original)
+    assert dev_cluster(link, port, *options).returncode == 0
+    relocate(original, other)
+    done = dev_cluster(other, port, *options)
+    assert done.returncode == 1 and "copied or moved" in done.stderr and str(original / "node-1") in done.stderr, done
+    for config in other.glob("node-*.properties"):
+        config.write_text(config.read_text().replace(str(original), str(other)))
+    assert dev_cluster(other, port, *options).returncode == 0

@@ -22,6 +22,7 @@ use super::start::{CONSOLE_LINE, REGISTRY_LINE};
 use super::{CliError, overrides, say};
 use crate::config::Props;
 use crate::config::directories::{DirectoryError, MetaProperties};
+use crate::config::property::split_list;
 use crate::config::{file, schema_registry};
 use crate::env::Env;
 use crate::env::disk::replace_secret_file;
@@ -142,6 +143,7 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
                 );
                 return Err(CliError::Other(why));
             }
+            check_not_moved(env, member, &there)?;
             continue;
         }
         props.extend(overrides(&args.overrides)?);
@@ -154,6 +156,24 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         credentials.format_nodes(env, &members, &cluster_id(env, &members)?)?;
     }
     Ok(members)
+}
+
+/// Fails if the node's file does not name the data directory beside it. The paths in the file are absolute, so a copied cluster
+/// would change the data of the original, and a moved one would start empty.
+fn check_not_moved(env: &Env, member: &Member, stored: &Props) -> Result<(), CliError> {
+    let (Ok(data), Some(dirs)) = (env.disk.canonicalize(&member.data), stored.get("log.dirs")) else {
+        return Ok(());
+    };
+    let is_in_data =
+        |dir: &String| env.disk.canonicalize(Path::new(dir)).is_ok_and(|dir| dir.starts_with(&data));
+    if split_list(dirs).iter().any(is_in_data) {
+        return Ok(());
+    }
+    Err(CliError::Other(format!(
+        "{} has log.dirs={dirs}, not {}. If the cluster was copied or moved, correct the paths in each node's file. Otherwise move the unused directory away",
+        member.config.display(),
+        data.display()
+    )))
 }
 
 /// The first nodes are controllers as well, an odd number of them: an even one survives no more losses.
