@@ -35,3 +35,8 @@ def test_a_copied_or_moved_cluster_does_not_use_the_original_directory(tmp_path,
     for config in other.glob("node-*.properties"):
         config.write_text(config.read_text().replace(str(original), str(other)))
     assert dev_cluster(other, port, *options).returncode == 0
+
+
+def test_a_path_with_a_comma_is_rejected(tmp_path):
+    done = dev_cluster(tmp_path / "a,b", free_port(6), "--prepare")
+    assert done.returncode == 1 and "without commas" in done.stderr and not list(tmp_path.iterdir()), done

@@ -106,6 +106,14 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         return Err(CliError::Other(why));
     }
     let dir = &args.data_dir;
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+    // log.dirs is a list, so a comma would split the path into two directories.
+    if absolute.to_str().is_none_or(|path| path.contains(',')) {
+        return Err(CliError::Other(format!(
+            "Invalid value {} for option --data-dir: use a UTF-8 path without commas",
+            absolute.display()
+        )));
+    }
     let members: Vec<Member> = (1..=args.nodes)
         .map(|id| Member {
             id,
