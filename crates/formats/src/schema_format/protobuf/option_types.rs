@@ -52,6 +52,10 @@ fn reachable(tables: &Tables) -> BTreeSet<&str> {
             }));
         }
     }
+    // The text of an `Any` can name each message of the pool: `[type.googleapis.com/p.M] { a: 1 }`.
+    if names.contains("google.protobuf.Any") {
+        names.extend(tables.messages.iter().map(|it| it.descriptor.full_name()));
+    }
     names
 }
 

@@ -187,3 +187,18 @@ fn a_decoded_file_is_equal_and_has_no_spare_capacity() {
         [1; 3]
     );
 }
+
+#[test]
+fn an_any_in_an_option_can_contain_every_message() {
+    // Without a map of its own, the option would use the schema's tables, in which the entries of `V` have no order.
+    for map in ["", "map<bool, bool> m = 2;"] {
+        let parsed = proto3(&format!(
+            "import 'google/protobuf/any.proto'; import 'google/protobuf/descriptor.proto';
+            message V {{ map<bool, bool> m = 1; }} message O {{ google.protobuf.Any any = 1; {map} }}
+            extend google.protobuf.FileOptions {{ O o = 5000; }}"
+        ));
+        let parsed = (&*parsed as &dyn Any).downcast_ref::<ProtobufSchema>().unwrap();
+        let tables = option_types::without_maps(&parsed.linked).unwrap().unwrap();
+        assert!(tables.named("V").unwrap().descriptor.get_field(1).unwrap().is_list());
+    }
+}
