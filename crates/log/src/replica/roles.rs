@@ -87,6 +87,7 @@ impl ReplicaManager {
             |id: &TopicId| image.mirrored_topic(*id).is_some_and(|it| it.state != TopicState::Stopped);
         let (read_only, writable): (Vec<_>, Vec<_>) = delta.mirrored_topics_changed().partition(is_read_only);
         self.update_mirroring(image, &read_only);
+        self.raise_min_isr(image, delta);
         for (id, changed) in &delta.partitions {
             if let Some(topic) = image.topics().get_by_id(*id) {
                 self.update_topic(image, delta, topic, changed, &mut applied.late_opens);
@@ -644,15 +645,7 @@ impl ReplicaManager {
 
     /// Brings changed topic configurations into use; a change of this broker's configuration may concern every topic.
     fn update_settings(&self, image: &Arc<MetadataImage>, delta: &MetadataDelta) {
-        let of_this_broker = [ConfigResource::cluster(), ConfigResource::broker(self.node_id)];
-        let topics = if of_this_broker.iter().any(|resource| delta.configs.contains(resource)) {
-            self.topics()
-        } else {
-            let changed = delta.configs.iter().filter(|resource| resource.kind == ResourceType::Topic);
-            let names: BTreeSet<_> = changed.map(|resource| Arc::clone(&resource.name)).collect_btree();
-            names.iter().filter_map(|name| self.topic(name)).collect()
-        };
-        for topic in topics {
+        for topic in self.reconfigured_topics(delta) {
             let settings = (self.settings_of)(image, &topic.name);
             let tiering = self.topic_tiering(image, &topic.name);
             let validation = schema_validation(image, &topic.name);
@@ -664,6 +657,37 @@ impl ReplicaManager {
                 });
                 partition.schema_rules().set(validation.clone());
             }
+        }
+    }
+
+    /// Applies a higher `min.insync.replicas` before the ISR changes of the same delta. With the old value, a leader would acknowledge
+    /// records without the replicas that those changes have made eligible. A lower value must wait, because this leader may be replaced.
+    fn raise_min_isr(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        for topic in self.reconfigured_topics(delta) {
+            if !delta.partitions.contains_key(&topic.id) {
+                continue;
+            }
+            let min_insync_replicas = (self.settings_of)(image, &topic.name).min_insync_replicas;
+            for partition in topic.iter() {
+                self.update(partition, false, move |_, partition| {
+                    let old = PartitionSettings::clone(&partition.settings());
+                    if old.min_insync_replicas < min_insync_replicas {
+                        partition.set_settings(PartitionSettings { min_insync_replicas, ..old });
+                    }
+                });
+            }
+        }
+    }
+
+    /// The topics whose settings `delta` may have changed.
+    fn reconfigured_topics(&self, delta: &MetadataDelta) -> Vec<Arc<TopicReplicas>> {
+        let of_this_broker = [ConfigResource::cluster(), ConfigResource::broker(self.node_id)];
+        if of_this_broker.iter().any(|resource| delta.configs.contains(resource)) {
+            self.topics()
+        } else {
+            let changed = delta.configs.iter().filter(|resource| resource.kind == ResourceType::Topic);
+            let names: BTreeSet<_> = changed.map(|resource| Arc::clone(&resource.name)).collect_btree();
+            names.iter().filter_map(|name| self.topic(name)).collect()
         }
     }
 }

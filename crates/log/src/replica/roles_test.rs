@@ -8,6 +8,7 @@ use crate::config::topic::{Durability, TopicConfig};
 use crate::env::disk::OpenMode;
 use crate::env::{Disk as _, Env, Seeds, Tasks};
 use crate::metadata::NO_LEADER;
+use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::test_cluster::{Cluster, TOPIC, new_partition};
 use crate::schema::metadata::{
     ConfigRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
@@ -307,6 +308,34 @@ async fn a_change_of_one_partition_leaves_the_others_as_they_are() {
     assert!(before.iter().zip(&after).all(|(before, after)| Arc::ptr_eq(before, after)));
     assert!(after[0].isr().is_none(), "2 leads now");
     drop((before, after, one, three));
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_higher_min_insync_replicas_applies_before_an_isr_shrink_of_the_same_delta() {
+    let cluster = Cluster::with_partition(Durability::Replicated, 2);
+    // The leader has the old value until a configuration record makes it read the cluster's.
+    cluster
+        .partition(1)
+        .set_settings(PartitionSettings { min_insync_replicas: 1, ..cluster.settings.clone() });
+    cluster.produce(1, "a").await.unwrap();
+    let mut wait = ProduceWaitSlot::default();
+    cluster.append(1, "b", &mut wait).unwrap();
+    let raise = ConfigRecord {
+        resource_type: ResourceType::Topic.code(),
+        resource_name: "t".into(),
+        name: "min.insync.replicas".into(),
+        value: Some("2".into()),
+    };
+    let shrink = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: TOPIC.0,
+        isr: Some(vec![1]),
+        ..PartitionChangeRecord::default()
+    };
+    cluster.publish(&[raise.into(), shrink.into()]);
+    assert_eq!(cluster.partition(1).isr(), Some(vec![1]));
+    assert_eq!(cluster.partition(1).high_watermark(), 1, "only the leader has the second record");
     cluster.stop().await;
 }
 
