@@ -99,6 +99,11 @@ impl<'a> Electorate<'a> {
         if self.rules(topic).unclean { Election::Unclean } else { Election::Online }
     }
 
+    /// The topic's `min.insync.replicas`.
+    pub(super) fn min_isr(&self, topic: &Topic) -> usize {
+        self.rules(topic).min_isr
+    }
+
     /// A change of a partition that changes nothing yet.
     pub(super) fn change(
         &'a self,

@@ -1,7 +1,7 @@
 use super::super::elr;
 use super::super::test_cluster::{Cluster, LEASE_MS, topic};
 use crate::controller::command::{
-    BrokerHeartbeat, Command, ElectionKind, FeatureUpdate, LogDirsState, Reply,
+    BrokerHeartbeat, Command, ElectionKind, FeatureUpdate, IsrChange, LogDirsState, Reply,
 };
 use crate::metadata::{ConfigResource, MetadataDelta, NO_LEADER};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
@@ -153,6 +153,34 @@ fn an_elr_from_before_the_feature_was_disabled_does_not_count_when_it_is_enabled
     cluster.fence(1);
     cluster.unfence(2);
     assert_eq!(cluster.shape(), (NO_LEADER, vec![], vec![1]));
+}
+
+#[test]
+fn a_leader_cannot_shrink_its_isr_before_it_knows_of_a_higher_min_insync_replicas() {
+    for resource in [ConfigResource::topic("t"), ConfigResource::cluster()] {
+        let mut cluster = Cluster::with_elr(2, 1);
+        cluster.create_on(&[1, 2]);
+        let known = cluster.partition();
+        cluster.set(resource.clone(), "min.insync.replicas", "1");
+        assert_eq!(cluster.partition().partition_epoch, known.partition_epoch, "the value is the same");
+        cluster.set(resource, "min.insync.replicas", "2");
+        assert_eq!(cluster.partition().leader_epoch, known.leader_epoch);
+
+        let (topic, epoch) = (cluster.image.topics().get("t").unwrap().id, cluster.epoch(1));
+        let shrink = IsrChange {
+            topic,
+            partition: 0,
+            leader_epoch: known.leader_epoch,
+            partition_epoch: known.partition_epoch,
+            isr: vec![(1, epoch)],
+            recovering: false,
+        };
+        let reply = cluster.run(Command::AlterPartition { broker: 1, epoch, partitions: vec![shrink] });
+        assert_eq!(reply, Ok(Reply::AlterPartition(vec![(topic, 0, Err(ErrorCode::InvalidUpdateVersion))])));
+        assert_eq!(cluster.shape(), (1, vec![1, 2], vec![]));
+        cluster.alter_isr("t", 0, &[1]).unwrap();
+        assert_eq!(cluster.shape(), (1, vec![1], vec![2]));
+    }
 }
 
 #[test]

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Layers;
-use crate::metadata::{ConfigResource, ResourceType, Topic};
+use crate::metadata::{ConfigResource, NO_LEADER, ResourceType, Topic};
 use crate::schema::metadata::{ConfigRecord, MetadataRecord, PartitionChangeRecord};
 use crate::types::{ErrorCode, TopicId};
 
 use super::super::command::ApiError;
-use super::Facts;
-use super::change::MIN_ISR;
+use super::change::{Electorate, MIN_ISR};
+use super::{Facts, pending};
 
 /// The feature that turns it on from level 1.
 pub(super) const FEATURE: &str = "eligible.leader.replicas.version";
@@ -88,7 +88,30 @@ pub(super) fn after_changes(facts: &Facts<'_>, changes: &[MetadataRecord]) -> Ve
             concerned.extend(topics.iter().map(|topic| (topic.id, topic)));
         }
     }
-    clear_where_in_sync(concerned.into_values())
+    if concerned.is_empty() {
+        return Vec::new();
+    }
+    let Some(image) = pending::image_after(facts, changes) else { return Vec::new() };
+    let after = Facts { image: &image, ..*facts };
+    let (old, new) = (Electorate::of(facts), Electorate::of(&after));
+    let raised = concerned.values().copied().filter(|topic| new.min_isr(topic) > old.min_isr(topic));
+    let mut records = bump_partition_epochs(raised);
+    records.extend(clear_where_in_sync(concerned.into_values()));
+    records
+}
+
+/// Makes the controller reject each leader's ISR changes until the leader has applied this metadata. With its old, lower
+/// `min.insync.replicas`, it would shrink the ISR and acknowledge records without the replicas that the shrink has made eligible.
+fn bump_partition_epochs<'a>(topics: impl Iterator<Item = &'a Arc<Topic>>) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for topic in topics {
+        let replicated = topic.iter().filter(|(_, p)| p.leader != NO_LEADER && p.replicas.len() > 1);
+        records.extend(replicated.map(|(partition_id, _)| {
+            let none = PartitionChangeRecord::default();
+            MetadataRecord::from(PartitionChangeRecord { partition_id, topic_id: topic.id.0, ..none })
+        }));
+    }
+    records
 }
 
 /// Clears the ELR of each partition of `topics` that has an ISR, whose leader can acknowledge records without the ELR.

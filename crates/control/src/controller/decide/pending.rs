@@ -2,7 +2,7 @@
 //!
 //! Both depend on configuration, which changes with a record or, for static settings, with the active controller.
 
-use crate::metadata::{MetadataDelta, NO_LEADER, Partition};
+use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER, Partition};
 use crate::schema::metadata::MetadataRecord;
 
 use super::Facts;
@@ -24,12 +24,18 @@ pub(super) fn after_changes(facts: &Facts<'_>, changes: &[MetadataRecord]) -> Ve
     if !changes.iter().any(is_condition) {
         return Vec::new();
     }
+    let Some(after) = image_after(facts, changes) else { return Vec::new() };
+    complete(&Facts { image: &after, ..*facts })
+}
+
+/// The image once the configuration `changes` have been applied.
+pub(super) fn image_after(facts: &Facts<'_>, changes: &[MetadataRecord]) -> Option<MetadataImage> {
     let mut after = facts.image.clone();
     for change in changes {
         if after.apply(change, &mut MetadataDelta::default()).is_err() {
             debug_assert!(false, "a configuration change names an existing resource");
-            return Vec::new();
+            return None;
         }
     }
-    complete(&Facts { image: &after, ..*facts })
+    Some(after)
 }
