@@ -123,6 +123,6 @@ SHAPES = {
     "protobuf-names": Shape("PROTOBUF", lambda n: f"package {'p' * 500};" + each("message @{}", n), most_names((8 << 20) - 508, 509), "bytes of full names"),
     # The stored text also declares its syntax.
     "protobuf-descriptor": Shape("PROTOBUF", lambda n: descriptor(2 * n + 1), (PROTOBUF_ELEMENTS - 1) // 2, ELEMENTS),
-    "protobuf-references": Shape("PROTOBUF", lambda n: IMPORTS + each("message @{}", n), PROTOBUF_ELEMENTS - 25, ELEMENTS,
+    "protobuf-references": Shape("PROTOBUF", lambda n: IMPORTS + each("message @{}", n), PROTOBUF_ELEMENTS - 9, ELEMENTS,
                                  documented_references("message r# {} //", "")),
 }
