@@ -156,6 +156,18 @@ fn an_elr_from_before_the_feature_was_disabled_does_not_count_when_it_is_enabled
 }
 
 #[test]
+fn enabling_elr_bumps_the_partition_epochs() {
+    let mut cluster = Cluster::with_elr(2, 2);
+    cluster.create_on(&[1, 2]);
+    let epoch = cluster.partition().partition_epoch;
+    for (level, kind, bumps) in [(0, 2, 0), (1, 1, 1), (1, 1, 1)] {
+        let update = FeatureUpdate { name: elr::FEATURE.into(), level, kind };
+        cluster.run(Command::UpdateFeatures { updates: vec![update], validate_only: false }).unwrap();
+        assert_eq!(cluster.partition().partition_epoch, epoch + bumps);
+    }
+}
+
+#[test]
 fn a_leader_cannot_shrink_its_isr_before_it_knows_of_a_higher_min_insync_replicas() {
     for resource in [ConfigResource::topic("t"), ConfigResource::cluster()] {
         let mut cluster = Cluster::with_elr(2, 1);

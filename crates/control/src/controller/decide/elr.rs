@@ -44,6 +44,8 @@ pub(super) fn before_turning_on(facts: &Facts<'_>) -> Vec<MetadataRecord> {
         resource.kind == ResourceType::Broker && !resource.name.is_empty() && values.contains_key(MIN_ISR)
     });
     records.extend(brokers.map(|(resource, _)| record(&resource.name, None)));
+    // A leader may still use a lower value from its own file or its own dynamic settings.
+    records.extend(bump_partition_epochs(facts.image.topics().iter()));
     // While the feature was off, neither a lower `min.insync.replicas` nor an unclean shutdown removed a replica from the ELR.
     records.extend(clear_where_in_sync(facts.image.topics().iter()));
     records

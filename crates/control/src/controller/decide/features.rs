@@ -10,7 +10,7 @@ use crate::schema::metadata::FeatureLevelRecord;
 use crate::types::{Bug, ErrorCode, NodeId};
 
 use super::super::command::{ApiError, FeatureUpdate, Reply};
-use super::{Decision, Facts, elr};
+use super::{Decision, Facts, check_size, elr};
 
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -40,15 +40,15 @@ pub(super) fn update(
     let metadata_version = wanted.map_or(facts.image.features().metadata_version(), |update| update.level);
     for update in updates {
         check(facts, update, metadata_version)?;
-        if update.name == elr::FEATURE && update.level > 0 && facts.image.features().level(elr::FEATURE) == 0
-        {
-            records.extend(elr::before_turning_on(facts));
-        }
         let record = FeatureLevelRecord { name: update.name.clone(), feature_level: update.level };
         records.push(record.into());
     }
+    check_size(&records)?;
+    let enables_elr = updates.iter().any(|update| update.name == elr::FEATURE && update.level > 0);
     if validate_only {
         records.clear();
+    } else if enables_elr && facts.image.features().level(elr::FEATURE) == 0 {
+        records.splice(..0, elr::before_turning_on(facts));
     }
     Ok(Decision { records, reply: Reply::UpdateFeatures })
 }

@@ -97,11 +97,12 @@ pub(crate) fn decide_at(
 /// Decides one command. An error writes nothing. It has no wall clock, so it rejects the deletion of a topic that has a grace period.
 pub fn decide(facts: &Facts<'_>, command: &Command, rng: &mut Rng) -> Result<Decision, ApiError> {
     // What happens to a broker concerns all its partitions, however many: there is no smaller step. Neither is there for the
-    // configuration of all topics, whose own records are counted where they are made.
+    // configuration of all topics or for a feature, whose own records are counted where they are made.
     let is_limited = !matches!(
         command,
         Command::IncrementalAlterConfigs { .. }
             | Command::AlterConfigs { .. }
+            | Command::UpdateFeatures { .. }
             | Command::RegisterBroker(_)
             | Command::UnregisterBroker(_)
             | Command::BrokerHeartbeat(_)
