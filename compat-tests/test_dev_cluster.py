@@ -40,3 +40,15 @@ def test_a_copied_or_moved_cluster_does_not_use_the_original_directory(tmp_path,
 def test_a_path_with_a_comma_is_rejected(tmp_path):
     done = dev_cluster(tmp_path / "a,b", free_port(6), "--prepare")
     assert done.returncode == 1 and "without commas" in done.stderr and not list(tmp_path.iterdir()), done
+
+
+def test_an_existing_cluster_keeps_its_paths(tmp_path):
+    cluster, link, port = tmp_path / "cluster", tmp_path / "a,b", free_port(2)
+    options = ["--nodes", "1", "--prepare"]
+    assert dev_cluster(cluster, port, *options).returncode == 0
+    (cluster / "node-1").mkdir()
+    link.symlink_to(cluster)
+    assert dev_cluster(link, port, *options).returncode == 0
+    config = cluster / "node-1.properties"
+    config.write_text(config.read_text().replace(str(cluster / "node-1"), str(tmp_path / "large-disk")))
+    assert dev_cluster(cluster, port, *options).returncode == 0

@@ -106,14 +106,6 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         return Err(CliError::Other(why));
     }
     let dir = &args.data_dir;
-    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
-    // log.dirs is a list, so a comma would split the path into two directories.
-    if absolute.to_str().is_none_or(|path| path.contains(',')) {
-        return Err(CliError::Other(format!(
-            "Invalid value {} for option --data-dir: use a UTF-8 path without commas",
-            absolute.display()
-        )));
-    }
     let members: Vec<Member> = (1..=args.nodes)
         .map(|id| Member {
             id,
@@ -122,10 +114,19 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
             data: dir.join(format!("node-{id}")),
         })
         .collect();
+    let is_new = !members.iter().any(|member| env.disk.exists(&member.config));
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+    // log.dirs is a list, so a comma would split the path into two directories.
+    if is_new && absolute.to_str().is_none_or(|path| path.contains(',')) {
+        return Err(CliError::Other(format!(
+            "Invalid value {} for option --data-dir: use a UTF-8 path without commas",
+            absolute.display()
+        )));
+    }
     env.disk.create_dir_all(dir).map_err(|e| DirectoryError::io("Cannot create", dir, e))?;
     let credentials = Credentials::in_dir(dir);
     let is_secure = credentials.exist(env);
-    if is_secure != args.secure && members.iter().any(|member| env.disk.exists(&member.config)) {
+    if is_secure != args.secure && !is_new {
         let with = if is_secure { "with" } else { "without" };
         let why = format!(
             "The cluster in {} was created {with} --secure: run it {with} --secure, or use another --data-dir",
@@ -174,7 +175,10 @@ fn check_not_moved(env: &Env, member: &Member, stored: &Props) -> Result<(), Cli
     };
     let is_in_data =
         |dir: &String| env.disk.canonicalize(Path::new(dir)).is_ok_and(|dir| dir.starts_with(&data));
-    if split_list(dirs).iter().any(is_in_data) {
+    // A directory with another name is the user's own choice, not the former location of this one.
+    let name = member.data.file_name();
+    let list = split_list(dirs);
+    if list.iter().any(is_in_data) || list.iter().all(|dir| Path::new(dir).file_name() != name) {
         return Ok(());
     }
     Err(CliError::Other(format!(
