@@ -52,3 +52,10 @@ def test_an_existing_cluster_keeps_its_paths(tmp_path):
     config = cluster / "node-1.properties"
     config.write_text(config.read_text().replace(str(cluster / "node-1"), str(tmp_path / "large-disk")))
     assert dev_cluster(cluster, port, *options).returncode == 0
+
+
+def test_an_override_that_has_no_effect_is_reported(tmp_path):
+    port = free_port(6)
+    first, same, other = [dev_cluster(tmp_path, port, "--prepare", "--override", f"num.partitions={count}") for count in (7, 7, 8)]
+    assert first.stderr == same.stderr == ""
+    assert other.returncode == 0 and other.stderr.count("Ignoring --override num.partitions: ") == 3, other

@@ -153,6 +153,16 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
                 return Err(CliError::Other(why));
             }
             check_not_moved(env, member, &there)?;
+            for (key, value) in overrides(&args.overrides)? {
+                if there.get(&key).map(|stored| stored.trim()) != Some(value.trim()) {
+                    // The value may be a password.
+                    eprintln!(
+                        "ottla: Ignoring --override {}: {} already exists. Change the setting in that file",
+                        crate::telemetry::text::escaped(&key),
+                        member.config.display()
+                    );
+                }
+            }
             continue;
         }
         props.extend(overrides(&args.overrides)?);
