@@ -1,5 +1,6 @@
 """`ottla dev-cluster` after a user's mistakes."""
 import shutil
+import socket
 import subprocess
 
 import pytest
@@ -8,6 +9,7 @@ from rig import places
 from rig.broker import free_port
 
 pytestmark = pytest.mark.ottla_only("it has no such command")
+NO_HTTP = ["--override", "http.listener=", "--override", "schema.registry.listener="]
 
 
 def dev_cluster(directory, port, *options):
@@ -59,3 +61,12 @@ def test_an_override_that_has_no_effect_is_reported(tmp_path):
     first, same, other = [dev_cluster(tmp_path, port, "--prepare", "--override", f"num.partitions={count}") for count in (7, 7, 8)]
     assert first.stderr == same.stderr == ""
     assert other.returncode == 0 and other.stderr.count("Ignoring --override num.partitions: ") == 3, other
+
+
+@pytest.mark.long
+def test_the_command_fails_when_one_port_is_in_use(tmp_path):
+    port = free_port(6)
+    with socket.create_server(("127.0.0.1", port + 3)):
+        done = dev_cluster(tmp_path, port, *NO_HTTP)
+    assert done.returncode == 1 and f"Node 1 cannot listen on CONTROLLER://127.0.0.1:{port + 3}" in done.stderr, done
+    assert all(f"node {node} exited" in done.stdout for node in (1, 2, 3)), done.stdout

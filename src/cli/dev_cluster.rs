@@ -37,6 +37,8 @@ const CONTROLLERS_MAX: u16 = 5;
 const VOTERS: &str = "controller.quorum.voters";
 /// The HTTP port of the first node.
 const HTTP_PORT: u16 = 9404;
+/// The start of the last line of a node that cannot bind a port.
+const BIND_FAILURE: &str = "ottla: cannot listen on ";
 /// Lines of the nodes that wait to be printed.
 const LINES_MAX: usize = 256;
 
@@ -318,6 +320,7 @@ async fn supervise(
     drop(lines);
     let (mut serving, mut addresses) = (0, Vec::new());
     let mut is_stopping = false;
+    let mut bind_failure: Option<String> = None;
     loop {
         tokio::select! {
             biased;
@@ -333,6 +336,11 @@ async fn supervise(
             line = printed.recv() => {
                 let Some((id, line)) = line else { break };
                 say(&format!("[{id}] {line}"));
+                if let Some(cause) = line.strip_prefix(BIND_FAILURE).filter(|_| bind_failure.is_none()) {
+                    bind_failure = Some(format!("Node {id} cannot listen on {cause}"));
+                    // The cluster would never be complete.
+                    stops.send_replace(());
+                }
                 for start in [REGISTRY_LINE, CONSOLE_LINE] {
                     if let Some((_, rest)) = line.split_once(start).filter(|_| id == 1) {
                         // The name of the logger follows the address, or a quote in the JSON log format.
@@ -349,6 +357,9 @@ async fn supervise(
                 }
             }
         }
+    }
+    if let Some(why) = bind_failure {
+        return Err(CliError::Other(why));
     }
     if has_failed.load(Ordering::Relaxed) && !is_stopping {
         let why = "No node is running any more. The last lines of each node have the cause";
