@@ -1,7 +1,12 @@
 """`ottla dev-cluster` after a user's mistakes."""
+import os
+import re
+import select
 import shutil
+import signal
 import socket
 import subprocess
+import sys
 
 import pytest
 
@@ -70,3 +75,20 @@ def test_the_command_fails_when_one_port_is_in_use(tmp_path):
         done = dev_cluster(tmp_path, port, *NO_HTTP)
     assert done.returncode == 1 and f"Node 1 cannot listen on CONTROLLER://127.0.0.1:{port + 3}" in done.stderr, done
     assert all(f"node {node} exited" in done.stdout for node in (1, 2, 3)), done.stdout
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux signals a process when its parent exits")
+def test_the_nodes_stop_when_the_command_is_killed(tmp_path):
+    command = [places.OTTLA, "dev-cluster", "--nodes", "1", "--port", str(free_port(2)), "--data-dir", tmp_path, *NO_HTTP]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as cluster:
+        try:
+            pid = next(int(found[1]) for line in cluster.stdout if (found := re.search(r"node 1 +pid (\d+)", line)))
+            node = os.pidfd_open(pid)
+            assert any("The cluster serves" in line for line in cluster.stdout)
+        finally:
+            cluster.kill()
+    has_exited = select.select([node], [], [], 60)[0]
+    if not has_exited:
+        signal.pidfd_send_signal(node, signal.SIGKILL)
+    os.close(node)
+    assert has_exited

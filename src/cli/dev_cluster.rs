@@ -268,9 +268,20 @@ fn start(member: &Member, cluster_id: &str, args: &DevClusterArgs) -> Result<Chi
     if let Some(filter) = &args.log {
         command.args(["--log", filter]);
     }
-    // When this process ends in whatever way, so do the nodes.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    #[cfg(target_os = "linux")]
+    stop_with_parent(&mut command);
     command.spawn().map_err(failed)
+}
+
+/// Has the kernel stop the node when the calling thread exits, because `kill_on_drop` does nothing after SIGKILL.
+#[cfg(target_os = "linux")]
+fn stop_with_parent(command: &mut Command) {
+    use rustix::process::{Signal, set_parent_process_death_signal};
+
+    let request = || set_parent_process_death_signal(Some(Signal::TERM)).map_err(std::io::Error::from);
+    // SAFETY: The closure makes one system call, and neither allocates nor takes a lock.
+    unsafe { command.pre_exec(request) };
 }
 
 async fn supervise(
