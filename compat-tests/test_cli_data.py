@@ -6,6 +6,7 @@ import os
 import pty
 import signal
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -138,6 +139,21 @@ def test_control_characters_are_escaped_only_on_a_terminal(broker, topic):
     assert os.read(screen, 100).rstrip() == rb"\u{1b}[2J\u{9b}\xff"
     os.close(screen)
     os.close(terminal)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other terminals do not accept the line")
+def test_a_line_that_the_terminal_truncated_is_not_produced(broker, topic):
+    t, longest = topic(), b"x" * 4094 + b"\n"
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen([places.OTTLA, "produce", t, "-b", broker.bootstrap], stdin=terminal, stderr=subprocess.PIPE) as process:
+        os.close(terminal)
+        with open(keyboard, "wb") as keys:
+            keys.write(longest + b"y" * 6000 + b"\nlast\n\x04")
+            keys.flush()
+            _, errors = process.communicate(timeout=60)
+    assert process.returncode == 1 and b"Line 2 was not produced" in errors, errors
+    assert cli(broker, "consume", t, "-e").stdout == longest + b"last\n"
+    cli(broker, "produce", t, stdin=b"z" * 4095 + b"\n")
 
 
 def test_read_committed(broker, topic):

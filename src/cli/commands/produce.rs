@@ -20,6 +20,8 @@ use crate::types::PartitionIndex;
 use crate::wire::compress::Codec;
 
 const LINE_BYTES_MAX: usize = 64 << 20;
+/// A Linux terminal silently truncates a longer line to this length, which includes the line break.
+const TERMINAL_LINE_BYTES: usize = 4096;
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads that may wait while earlier records are sent.
 const READ_AHEAD: usize = 32;
@@ -189,6 +191,7 @@ pub(in crate::cli) async fn send_stdin(
         .env
         .tasks
         .spawn("stdin", async move { _ = tasks.run_blocking(move || read_stdin(&sender)).await });
+    let truncates_lines = cfg!(target_os = "linux") && io::stdin().is_terminal();
     let (mut reads, mut line, mut number) = (Vec::new(), Vec::new(), 1_u64);
     loop {
         let is_last = receiver.recv_many(&mut reads, READ_AHEAD).await == 0;
@@ -221,7 +224,14 @@ pub(in crate::cli) async fn send_stdin(
                             );
                         }
                     }
-                    if let Some(record) = parse(text)? {
+                    if truncates_lines && line.len() == TERMINAL_LINE_BYTES {
+                        // Exiting here would leave the rest of a pasted text for the shell to run.
+                        context.out.set_failed();
+                        context.out.note(&format!(
+                            "ottla: Line {number} was not produced: the terminal truncates lines at {} bytes. Pass it in a file or a pipe",
+                            TERMINAL_LINE_BYTES - 1
+                        ));
+                    } else if let Some(record) = parse(text)? {
                         producer.push(record).await.map_err(|error| error.to_string())?;
                     }
                     line.clear();
