@@ -371,6 +371,5 @@ def test_one_command_runs_a_cluster_whose_nodes_can_be_killed_and_started_again(
         until("it is in sync again", lambda: sorted(admin.list_topics(name, 30).topics[name].partitions[0].isrs) == [1, 2, 3])
         assert [record.value() for record in records(node, name)] == [b"a", b"b"]
     finally:
-        # Its nodes would outlive it if it was killed.
         code, _ = cluster.stop()
     assert code == 0 and node.alive(), "what was started by itself is no affair of the command"
