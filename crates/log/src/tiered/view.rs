@@ -137,17 +137,25 @@ impl View {
         near.filter(move |segment| segment.start <= offset)
     }
 
-    /// A segment with the record at `offset` that is not one of `excluded`.
+    /// A segment with the record at `offset` that is not one of `excluded`. Of several copies of the same offsets it is the largest,
+    /// because another one may have been uploaded without its last records.
     pub(crate) fn locate(
         &self,
         offset: Offset,
         lineage: &Lineage,
         excluded: &BTreeSet<Uuid>,
     ) -> Option<Piece> {
-        self.readable_at(offset).filter(|segment| !excluded.contains(&segment.id)).find_map(|segment| {
-            let end = lineage.shared_end(segment).filter(|&end| end > offset)?;
-            Some(Piece { segment: Arc::clone(segment), start: offset, end })
-        })
+        let (first, end) = self
+            .readable_at(offset)
+            .filter(|it| !excluded.contains(&it.id))
+            .find_map(|it| Some((it, lineage.shared_end(it).filter(|&end| end > offset)?)))?;
+        let larger = self
+            .readable_above(first.end - 1)
+            .take_while(|it| it.end == first.end)
+            .filter(|it| it.start == first.start && it.size > first.size)
+            .filter(|it| !excluded.contains(&it.id) && lineage.shared_end(it) == Some(end));
+        let segment = Arc::clone(larger.max_by_key(|it| it.size).unwrap_or(first));
+        Some(Piece { segment, start: offset, end })
     }
 
     /// The first offset from `offset` on that no segment outside `excluded` holds.

@@ -78,6 +78,18 @@ fn overlapping_segments_give_pieces_that_do_not_overlap() {
     assert_eq!((view.covered_to(0, &own, &excluded), view.covered_to(5, &own, &excluded)), (0, 20));
 }
 
+#[test]
+fn the_largest_copy_of_a_segment_is_preferred() {
+    let (whole, own) = (segment(0, 10, &[(0, 0)]), lineage(&[(0, 0)], 40));
+    let diverged = RemoteSegment { size: 5000, ..segment(0, 10, &[(0, 0), (1, 5)]) };
+    for id in [Uuid::from_u128(1), Uuid::from_u128(u128::MAX)] {
+        let short = RemoteSegment { id, size: 100, ..whole.clone() };
+        let view = view_of(&[whole.clone(), short, diverged.clone()]);
+        assert_eq!(view.locate(7, &own, &BTreeSet::new()).unwrap().segment.id, whole.id);
+        assert_eq!(view.locate(7, &own, &BTreeSet::from([whole.id])).unwrap().segment.id, id);
+    }
+}
+
 /// KAFKA-15479.
 #[test]
 fn a_segment_that_spans_several_epochs_counts_once() {
