@@ -146,6 +146,7 @@ fn an_unclean_leader_uploads_and_serves_its_own_history() {
         rig.start(1).await;
         rig.elect(1).await;
         rig.assert_log(0..13).await;
+        assert!(!rig.lines.with("Offsets 4 to 8 of t-0 are truncated and not saved").is_empty());
     });
 }
 

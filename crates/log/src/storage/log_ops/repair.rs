@@ -129,10 +129,20 @@ impl<'a> LogRepair<'a> {
             return self.log.truncate(offset, RemovedSegments::Deleted);
         }
         let copied = self.segment_tail(offset).and_then(|tail| tail.map_or(Ok(()), |tail| tail.save()));
+        let lost_from = offset.max(self.log.offsets().log_start());
+        let saved_from = lost_from.max(self.log.offsets().local_start());
         let (dir, repair_files) = self.log.repair_files();
+        if lost_from < saved_from {
+            tracing::warn!(
+                "Offsets {lost_from} to {} of {} are truncated and not saved: they are only in remote storage. To keep them, copy their \
+                 objects before retention deletes them",
+                saved_from - 1,
+                dir.tp()
+            );
+        }
         match copied {
             Ok(()) => tracing::warn!(
-                "Saving the committed records from offset {offset} on in {}/{PREFIX}*. Delete the files when you no longer need them",
+                "Saving the committed records from offset {saved_from} on in {}/{PREFIX}*. Delete the files when you no longer need them",
                 dir.path().display()
             ),
             Err(error) => tracing::warn!("Cannot save all truncated records of {}: {error}", dir.tp()),
