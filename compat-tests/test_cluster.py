@@ -353,6 +353,27 @@ def test_producers_go_on_while_the_only_controller_is_dead(new_cluster, name):
     check(cluster, topic, load.end())
 
 
+def test_a_follower_rejoins_the_isr_when_the_log_start_offset_is_inside_a_batch_that_it_lacks(whole, name):
+    """The follower restarts its log at the leader's log start offset, and then fetches a batch that begins before it."""
+    topic = make(whole, name)
+    whole.until_in_sync(topic)
+    leader = whole.until_led(topic)
+    follower = whole.others(leader)[0]
+    follower.kill()
+    until("the follower has left the ISR", lambda: whole.in_sync(topic, 2, [leader], led=True))
+    producer = Producer({"bootstrap.servers": leader.bootstrap, "enable.idempotence": True, "linger.ms": 60_000, "batch.num.messages": 100, "log_level": 0})
+    for n in range(100):
+        producer.produce(topic, str(n), partition=0)
+    assert producer.flush(120) == 0
+    admin, start = AdminClient({"bootstrap.servers": leader.bootstrap, "log_level": 0}), TopicPartition(topic, 0, 17)
+    assert answered(lambda: admin.delete_records([start])[start].result(90)).low_watermark == 17
+    follower.start()
+    whole.until_in_sync(topic)
+    log = follower.data / f"{topic}-0"
+    until("the follower has written the batch", lambda: segments.end_offset(log) == 100)
+    assert [int(segment.stem) for segment in log.glob("*.log")] == [0]
+
+
 @pytest.mark.ottla_only("it has no such command")
 def test_one_command_runs_a_cluster_whose_nodes_can_be_killed_and_started_again(new_broker, name):
     cluster, node = new_broker("dev-cluster", start=False), new_broker("dev-cluster-node", start=False)
