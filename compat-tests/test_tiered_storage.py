@@ -3,8 +3,10 @@ import hashlib
 import json
 import re
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
@@ -382,3 +384,37 @@ def test_an_http_endpoint_needs_no_root_certificates(minio: Minio, bucket: str, 
     node = new_broker("tiered-no-roots", minio.properties(f"s3://{bucket}"))
     assert "Tiered storage cannot run" not in node.since_start()
     until("the store is marked", lambda: [it.key for it in minio.objects(bucket)] == [MARKER])
+
+
+@pytest.mark.minio
+def test_objects_are_deleted_from_a_server_without_delete_objects(minio: Minio, bucket: str, new_broker: NewBroker) -> None:
+    class Proxy(BaseHTTPRequestHandler):
+        def forward(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if "?delete" in self.path:
+                self.send_error(501)
+                return
+            connection = minio.connect()
+            connection.request(self.command, self.path, body, dict(self.headers))
+            response = connection.getresponse()
+            self.send_response_only(response.status)
+            for name, value in response.getheaders():
+                if name.lower() not in ("transfer-encoding", "connection"):
+                    self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(response.read())
+            connection.close()
+
+        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        try:
+            node = new_broker("tiered-no-bulk", minio.properties(f"s3://{bucket}") | {"remote.storage.endpoint": f"http://127.0.0.1:{proxy.server_port}"})
+            write_and_tier(node, "orders")
+            assert len(minio.objects(bucket)) > 1
+            admin = admin_at(node.bootstrap)
+            admin.delete_topics(["orders"])["orders"].result(60)
+            until("only the marker is left", lambda: [it.key for it in minio.objects(bucket)] == [MARKER])
+        finally:
+            proxy.shutdown()

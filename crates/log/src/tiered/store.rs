@@ -91,6 +91,10 @@ impl RemoteStore {
         owner: Arc<StoreOwner>,
     ) -> Result<RemoteStore, String> {
         config.set_timeout(settings.timeout);
+        // The S3 client would delete each object with `DeleteObjects`, which not every server has. The other clients ignore the name.
+        if let StoreLocation::Bucket(bucket) = &mut config.location {
+            bucket.defaults.insert(0, ("disable_bulk_delete".to_owned(), "true".to_owned()));
+        }
         let objects: Arc<dyn ObjectStore> = match &config.location {
             StoreLocation::Directory(root) => {
                 Arc::new(DirectoryStore::new(root, Arc::clone(&env.disk), env.tasks.clone()))
