@@ -39,6 +39,14 @@ pub(crate) struct RemoteBatches {
     pub(crate) bytes: Bytes,
     /// Where the next read starts.
     pub(crate) next_offset: Offset,
+    /// The memory that a batch needs, if [`RemoteReader::read_within`] stopped before it. There are no `bytes` then.
+    pub(crate) needs: Option<usize>,
+}
+
+impl RemoteBatches {
+    pub(crate) fn empty(next_offset: Offset) -> RemoteBatches {
+        RemoteBatches { bytes: Bytes::new(), next_offset, needs: None }
+    }
 }
 
 pub(crate) struct RemoteReader {
@@ -92,6 +100,17 @@ impl RemoteReader {
         bytes_max: usize,
         following: &[Arc<RemoteSegment>],
     ) -> Result<RemoteBatches, RemoteError> {
+        self.read_within(piece, bytes_max, usize::MAX, following).await
+    }
+
+    /// Like [`RemoteReader::read`], but stops before it downloads a batch of more than `memory` bytes.
+    pub(crate) async fn read_within(
+        self: &Arc<Self>,
+        piece: &Piece,
+        bytes_max: usize,
+        memory: usize,
+        following: &[Arc<RemoteSegment>],
+    ) -> Result<RemoteBatches, RemoteError> {
         let segment = &piece.segment;
         let manifest = self.manifest(segment).await?;
         let known = self.positions.lock().get(&(segment.id, piece.start)).copied();
@@ -135,10 +154,14 @@ impl RemoteReader {
             match scanned {
                 Scanned::Batches(range) => {
                     self.remember(segment, cursor);
-                    return Ok(RemoteBatches { bytes: window.slice(range), next_offset: cursor.next_offset });
+                    let bytes = window.slice(range);
+                    return Ok(RemoteBatches { bytes, next_offset: cursor.next_offset, needs: None });
+                }
+                Scanned::Needs(bytes) if bytes > memory => {
+                    return Ok(RemoteBatches { needs: Some(bytes), ..RemoteBatches::empty(piece.start) });
                 }
                 Scanned::Needs(bytes) => needed = bytes,
-                Scanned::Nothing => return Ok(RemoteBatches { bytes: Bytes::new(), next_offset: piece.end }),
+                Scanned::Nothing => return Ok(RemoteBatches::empty(piece.end)),
             }
         }
     }

@@ -255,3 +255,20 @@ async fn many_readers_make_progress_with_a_tiny_cache() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_stops_before_a_batch_that_exceeds_its_memory() {
+    let mut builder = BatchBuilder::new(0);
+    builder.append(0, None, Some(vec![7u8; 3 * WINDOW_BYTES_MIN].as_slice()));
+    let batch = builder.finish();
+    let mut fixture = Fixture::contiguous(0..RECORDS, 0);
+    fixture.segment = Arc::new(RemoteSegment { size: batch.len() as u64, ..(*fixture.segment).clone() });
+    fixture.put(Object::Log, &batch);
+    fixture.put(Object::Manifest, &Manifest::encode(&fixture.segment, CHUNK_BYTES, [0; 5]));
+    let piece = Piece { segment: Arc::clone(&fixture.segment), start: 0, end: 1 };
+
+    let read = fixture.reader.read_within(&piece, 1, batch.len() - 1, &[]).await.unwrap();
+    assert_eq!((read.bytes.len(), read.next_offset, read.needs), (0, 0, Some(batch.len())));
+    let read = fixture.reader.read_within(&piece, 1, batch.len(), &[]).await.unwrap();
+    assert_eq!((read.bytes.len(), read.next_offset, read.needs), (batch.len(), 1, None));
+}

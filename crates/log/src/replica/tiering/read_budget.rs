@@ -15,12 +15,15 @@ use tokio::time::sleep;
 pub(super) const READ_BYTES_MAX: u32 = 4 << 20;
 /// A read returns a whole batch however little it asks for, so it reserves at least the default `message.max.bytes`.
 const RESERVED_BYTES_MIN: u32 = 1 << 20;
+/// A batch of up to this size needs no second reservation. The default `message.max.bytes` is slightly above the least one.
+const SMALL_BATCH_BYTES: u32 = 2 * RESERVED_BYTES_MIN;
 /// After this a read may go ahead with a single batch, so that slow clients or a hung log directory cannot stop all reads.
 const OVERDRAFT_AFTER: Duration = Duration::from_secs(1);
 /// The number of such batches at a time.
 const OVERDRAFTS_MAX: usize = 4;
 
 pub(super) struct ReadBudget {
+    capacity: u32,
     bytes: Arc<Semaphore>,
     overdrafts: Arc<Semaphore>,
     /// Reads that are running or whose results are kept.
@@ -34,12 +37,16 @@ pub(super) struct Reservation {
     permit: Option<OwnedSemaphorePermit>,
     /// How much the read may ask for.
     pub(super) bytes_max: usize,
+    /// The largest batch that the read may download.
+    pub(super) batch_bytes_max: usize,
 }
 
 impl ReadBudget {
     pub(super) fn new(bytes: usize) -> ReadBudget {
+        let capacity = bytes.max(2 * READ_BYTES_MAX as usize);
         ReadBudget {
-            bytes: Arc::new(Semaphore::new(bytes.max(2 * READ_BYTES_MAX as usize))),
+            capacity: u32::try_from(capacity).unwrap_or(u32::MAX),
+            bytes: Arc::new(Semaphore::new(capacity)),
             overdrafts: Arc::new(Semaphore::new(OVERDRAFTS_MAX)),
             reads: AtomicUsize::new(0),
             waiting: Arc::default(),
@@ -69,15 +76,18 @@ impl ReadBudget {
 
     pub(super) async fn reserve(&self, bytes_max: u32) -> Reservation {
         let _waiting = Arc::clone(&self.waiting);
-        let bytes = pin!(Arc::clone(&self.bytes).acquire_many_owned(bytes_max.max(RESERVED_BYTES_MIN)));
+        // A batch that exceeds the budget takes all of it.
+        let permits = bytes_max.clamp(RESERVED_BYTES_MIN, self.capacity);
+        let batch_bytes_max = bytes_max.max(SMALL_BATCH_BYTES) as usize;
+        let bytes = pin!(Arc::clone(&self.bytes).acquire_many_owned(permits));
         let overdraft = async {
             sleep(OVERDRAFT_AFTER).await;
             Arc::clone(&self.overdrafts).acquire_owned().await
         };
         tokio::select! {
             biased;
-            permit = bytes => Reservation { permit: permit.ok(), bytes_max: bytes_max as usize },
-            permit = overdraft => Reservation { permit: permit.ok(), bytes_max: 1 },
+            permit = bytes => Reservation { permit: permit.ok(), bytes_max: bytes_max as usize, batch_bytes_max },
+            permit = overdraft => Reservation { permit: permit.ok(), bytes_max: 1, batch_bytes_max: usize::MAX },
         }
     }
 }
@@ -122,6 +132,14 @@ mod tests {
         assert!(timeout(Duration::from_secs(60), &mut next).await.is_err() && budget.has_waiting_reads());
         results.swap_remove(0);
         assert_eq!((next.await.bytes_max, budget.has_waiting_reads()), (100, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_above_the_budget_takes_all_of_it() {
+        let budget = ReadBudget::new(8 << 20);
+        assert_eq!(budget.reserve(100).await.batch_bytes_max, 2 << 20);
+        let reserved = budget.reserve(20 << 20).await;
+        assert_eq!((reserved.batch_bytes_max, budget.bytes.available_permits()), (20 << 20, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -74,7 +74,8 @@ impl<'a> RemoteFetch<'a> {
             TieredPartition::new(self.partition).with_tiered_log(|log| log.is_remote(offset)).unwrap_or(false)
         };
         let Some(remote) = self.partition.remote().filter(|_| is_remote()) else { return Ok(Bytes::new()) };
-        let read = remote.read_batches(self.partition, offset, Offset::MAX, bytes_max).await;
+        remote.counters.fetch_requests.add(1);
+        let read = remote.read_batches(self.partition, offset, Offset::MAX, bytes_max, usize::MAX).await;
         Ok(remote.reported(read)?.bytes)
     }
 
@@ -171,8 +172,18 @@ impl RemoteLog {
     ) -> Result<Records, TieringError> {
         let (offset, is_committed, _) = key;
         wait_for_quota(&self.tiering.fetch_quota, partition).await;
-        let reserved = self.tiering.read_budget.reserve(bytes_max).await;
-        let mut read = self.read_batches(partition, offset, end, reserved.bytes_max).await?;
+        self.counters.fetch_requests.add(1);
+        let mut wanted = bytes_max;
+        // A read that meets a larger batch releases its memory before it waits for more, so reads cannot block each other.
+        let (reserved, mut read) = loop {
+            let reserved = self.tiering.read_budget.reserve(wanted).await;
+            let len = reserved.bytes_max.min(bytes_max as usize);
+            let read = self.read_batches(partition, offset, end, len, reserved.batch_bytes_max).await?;
+            match read.needs {
+                Some(bytes) => wanted = u32::try_from(bytes).unwrap_or(u32::MAX),
+                None => break (reserved, read),
+            }
+        };
         let has_transactions =
             batches(&read.bytes).map_while(Result::ok).any(|batch| batch.header().is_transactional());
         let aborted = match is_committed && has_transactions {
@@ -239,28 +250,29 @@ impl RemoteLog {
         expired.err().unwrap_or(TieringError::Superseded)
     }
 
-    /// The first batches from `offset` on and below `end`. They are empty if the next record is on the local disk.
+    /// The first batches from `offset` on and below `end`. They are empty if the next record is on the local disk, or if a batch
+    /// needs more than `memory`.
     pub(super) async fn read_batches(
         &self,
         partition: &Partition,
         mut offset: Offset,
         end: Offset,
         bytes_max: usize,
+        memory: usize,
     ) -> Result<RemoteBatches, TieringError> {
-        self.counters.fetch_requests.add(1);
         while offset < end {
             let read = self.with_piece(partition, offset, |reader, piece, view, local| {
                 let following = self.pieces_from(&piece, view, local).skip(1).take(FOLLOWING_SEGMENTS);
                 let following: Vec<_> = following.map(|piece| piece.segment).collect();
                 async move {
                     let id = piece.segment.id;
-                    let read =
-                        reader.read(&Piece { end: piece.end.min(end), ..piece }, bytes_max, &following).await;
+                    let piece = Piece { end: piece.end.min(end), ..piece };
+                    let read = reader.read_within(&piece, bytes_max, memory, &following).await;
                     read.map(|read| (read, id))
                 }
             });
             let Some((read, id)) = read.await? else { break };
-            if !read.bytes.is_empty() {
+            if !read.bytes.is_empty() || read.needs.is_some() {
                 self.counters.fetch_bytes.add(read.bytes.len() as u64);
                 self.tiering.fetch_quota.take(read.bytes.len() as i64, partition.shared().now());
                 return Ok(read);
@@ -272,7 +284,7 @@ impl RemoteLog {
             self.tiering.log_gap(&self.key, offset..read.next_offset);
             offset = read.next_offset;
         }
-        Ok(RemoteBatches { bytes: Bytes::new(), next_offset: offset })
+        Ok(RemoteBatches::empty(offset))
     }
 
     /// The aborted transactions with records in `from..upto`. A transaction is indexed where its marker is, which may be in a later
