@@ -247,7 +247,7 @@ fn write(
     key: &ShareKey,
     state: Option<&ShareState>,
     cx: &Cx<'_, ShareConfigs>,
-    what: Write,
+    mut what: Write,
 ) -> Result<ShareRecord, ErrorCode> {
     let state = state.ok_or(ErrorCode::InvalidRequest)?;
     if what.leader_epoch != -1 && state.leader_epoch > what.leader_epoch {
@@ -265,6 +265,14 @@ fn write(
     if what.start_offset < -1 || !what.batches.iter().all(makes_sense) {
         return Err(ErrorCode::InvalidRequest);
     }
+    // A write that the leader gave up on can arrive after later ones, and must not make acknowledged records available again.
+    if what.start_offset != -1 && what.start_offset < state.start_offset {
+        what.start_offset = state.start_offset;
+        what.delivery_complete_count = -1;
+    }
+    let unsettled = what.batches.iter().flat_map(|batch| state.unsettled_parts(*batch));
+    // One more than fits is enough for the check below.
+    what.batches = unsettled.take(cx.max_batch_bytes / BATCH_BYTES + 1).collect();
     // The next snapshot may have all of them, and has to fit in a batch.
     if (state.batches.len() + what.batches.len()) * BATCH_BYTES > cx.max_batch_bytes {
         return Err(ErrorCode::InvalidRequest);

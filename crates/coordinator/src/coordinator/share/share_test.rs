@@ -217,6 +217,31 @@ fn who_knows_the_state_of_a_deleted_group_does_not_write_to_that_of_the_next() {
 }
 
 #[test]
+fn a_delayed_write_does_not_undo_acknowledgements() {
+    // The delayed write becomes a snapshot in the first case and an update in the second.
+    for updates in [0, 500] {
+        let mut machine = Machine::new(updates);
+        machine.initialize(0, 0, 0).expect("new");
+        machine.read(0, 1).expect("initialized");
+        let newer = write(1, 20, &[batch(22, 23, 2, 2), batch(26, 26, 4, 1)]);
+        machine.write(0, Write { delivery_complete_count: 3, ..newer }).expect("accepted");
+        machine.write(0, write(1, 10, &[batch(10, 29, 0, 1)])).expect("accepted");
+        let found = machine.read(0, 2).expect("initialized");
+        assert_eq!(found.start_offset, 20);
+        let expected = [
+            batch(20, 21, 0, 1),
+            batch(22, 23, 2, 2),
+            batch(24, 25, 0, 1),
+            batch(26, 26, 4, 1),
+            batch(27, 29, 0, 1),
+        ];
+        assert_eq!(found.batches, expected);
+        assert_eq!(machine.summary(0).expect("initialized").delivery_complete_count, 3);
+        assert_eq!(machine.loaded(0), machine.hard);
+    }
+}
+
+#[test]
 fn later_batches_lie_over_earlier_ones() {
     let mut batches = Vec::new();
     overlay(&mut batches, &[batch(0, 99, 0, 1)], 0);
@@ -230,8 +255,8 @@ fn later_batches_lie_over_earlier_ones() {
     assert_eq!(batches, [batch(27, 99, 0, 1)], "what is done or runs backwards says nothing");
 }
 
-/// Whatever is written: what is read back is the last word on each record, a new leader of the shard knows the same, also from
-/// the oldest snapshot that counts alone, and the log before that grows no longer than it must.
+/// Whatever is written: what is read back is the last word on each unsettled record, a new leader of the shard knows the same,
+/// also from the oldest snapshot that counts alone, and the log before that grows no longer than it must.
 #[test]
 fn replay_gives_the_state_from_the_oldest_snapshot_on() {
     for seed in 0..60 {
@@ -253,9 +278,14 @@ fn replay_gives_the_state_from_the_oldest_snapshot_on() {
                 batches.push(batch(first, last, state, rng.below(4) as i16));
             }
             starts[partition] = starts[partition].max(rng.below(40) as i64 - 30);
+            let before = model[partition];
             for one in &batches {
                 for offset in one.first..=one.last {
-                    model[partition][offset as usize] = (one.state, one.count);
+                    let (state, count) = before[offset as usize];
+                    let is_settled = matches!(state, 2 | 4) && count >= one.count;
+                    if !is_settled {
+                        model[partition][offset as usize] = (one.state, one.count);
+                    }
                 }
             }
             machine.write(partition as i32, write(1, starts[partition], &batches)).expect("in order");

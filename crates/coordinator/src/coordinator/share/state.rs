@@ -77,6 +77,26 @@ pub struct ShareState {
     pub snapshot_at: Offset,
 }
 
+impl ShareState {
+    /// The parts of `batch` whose records were not acknowledged or archived in the same delivery or a later one.
+    pub(super) fn unsettled_parts(&self, batch: StateBatch) -> Vec<StateBatch> {
+        let from = self.batches.partition_point(|old| old.last < batch.first);
+        let overlapping = self.batches[from..].iter().take_while(|old| old.first <= batch.last);
+        let mut parts = Vec::new();
+        let mut first = batch.first;
+        for settled in overlapping.filter(|old| matches!(old.state, 2 | 4) && old.count >= batch.count) {
+            if first < settled.first {
+                parts.push(StateBatch { first, last: settled.first - 1, ..batch });
+            }
+            first = settled.last.saturating_add(1);
+        }
+        if first <= batch.last {
+            parts.push(StateBatch { first, ..batch });
+        }
+        parts
+    }
+}
+
 /// The hard state of a shard.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hard {
@@ -96,8 +116,8 @@ impl Hard {
 /// Lays `new` over `batches`, of which what is before `start` is dropped. `batches` is in order and without overlaps, and
 /// is so again afterwards; of `new` the later ones count where they overlap.
 ///
-/// What is written last counts, also where it delivered a record less often: writes of one leader come in order, and
-/// those of another are fenced.
+/// The last write wins, even with a lower delivery count. The coordinator removes what a delayed write must not change before
+/// it appends the write.
 pub fn overlay(batches: &mut Vec<StateBatch>, new: &[StateBatch], start: Offset) {
     for batch in new.iter().filter(|batch| batch.first <= batch.last && batch.last >= start) {
         let from = batches.partition_point(|old| old.last < batch.first);
