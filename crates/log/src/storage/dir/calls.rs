@@ -152,6 +152,10 @@ impl Disk for CountedDisk {
         self.calls.count(CallKind::Lookup, || self.disk.list(path))
     }
 
+    fn find_non_utf8_name(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        self.calls.count(CallKind::Lookup, || self.disk.find_non_utf8_name(path))
+    }
+
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         self.calls.count(CallKind::Lookup, || self.disk.metadata(path))
     }
