@@ -250,7 +250,7 @@ fn a_seek_that_exceeds_a_batch_moves_nothing() {
 }
 
 #[test]
-fn groups_that_cannot_be_steered_are_rejected_with_the_reason() {
+fn groups_that_cannot_be_paused_or_moved_are_rejected_with_the_reason() {
     assert!(rejection(&mut TestShard::new()).contains("not found"));
     let connect = Join { protocol_type: "connect".into(), ..join("", "sessioned", &[]) };
     for (join, reason) in [
