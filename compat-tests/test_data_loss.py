@@ -30,7 +30,8 @@ def is_acknowledged(node, topic):
     producer = Producer({"bootstrap.servers": node.bootstrap, "message.timeout.ms": 1000, "log_level": 0})
     producer.produce(topic, "value", partition=0, on_delivery=lambda error, _: errors.append(error))
     producer.flush(60)
-    return errors == [None]
+    [error] = errors
+    return error is None
 
 
 def is_reported(node):
