@@ -47,6 +47,7 @@ fn pinned_seeds_stay_well() {
     let all_kinds = [
         (163, "a coordinator never loaded a log whose unsynced records were lost"),
         (1512, "a node whose only log directory had failed lived on and served nothing"),
+        (800225, "a new topic counted as missing after a crash, because a stray log had had its name"),
     ];
     for (seed, what) in all_kinds {
         println!("seed {seed}: {what}");

@@ -250,6 +250,39 @@ fn a_log_that_cannot_be_set_aside_is_in_nobodys_way() {
     assert_eq!(anew().unwrap().log_end_offset(), 0);
 }
 
+/// A new topic may have taken the name, and has no directory before its first record.
+#[test]
+fn a_log_that_is_no_longer_wanted_is_not_missing_after_a_power_loss() {
+    let b = TopicPartition::new("b", 0);
+    for how in ["at the start", "while open", "already missing"] {
+        let disk = disk_with_logs();
+        let manager = open(&disk);
+        log(&manager, "b", id_of("b")).sync_now().unwrap();
+        manager.dirs()[0].write_recovery_points().unwrap();
+        drop(manager);
+        assert_eq!(point(&disk, "b"), Some(1));
+        disk.kill();
+        if how == "already missing" {
+            disk.remove_dir_all(Path::new("/data/b-0")).unwrap();
+        }
+        let manager = open(&disk);
+        match how {
+            "at the start" => assert_eq!(set_strays_aside(&manager, &["a", "c"]), 1),
+            "while open" => {
+                manager.retire_as_stray(log(&manager, "b", id_of("b")), Uuid::from_u128(1), how).unwrap()
+            }
+            _ => {
+                assert!(manager.missing_log(&b, None).is_some());
+                manager.retain_missing(|tp| *tp != b);
+            }
+        }
+        disk.sync_dir(Path::new("/data")).unwrap();
+        drop(manager);
+        disk.crash(&mut Rng::new(0));
+        assert_eq!(open(&disk).missing_log(&b, None), None, "{how}");
+    }
+}
+
 #[test]
 fn a_power_loss_while_strays_are_set_aside_loses_nothing() {
     for seed in 0..4 {

@@ -153,11 +153,15 @@ impl Manager {
         DurableEnd { offset, epoch, is_lower_bound: synced.is_unknown }
     }
 
-    /// Removes the missing logs that are not `wanted` from the checkpoints.
+    /// Removes the missing logs that are not `wanted` from the checkpoints, durably, because a new topic may take their names. Blocks.
     pub(crate) fn retain_missing(&self, wanted: impl Fn(&TopicPartition) -> bool) {
         let mut state = self.state.lock();
-        let unwanted: Vec<_> = state.missing.keys().filter(|tp| !wanted(tp)).cloned().collect();
-        unwanted.iter().for_each(|tp| state.forget_missing(tp));
+        let unwanted = state.missing.iter().filter(|(tp, _)| !wanted(tp));
+        let (names, dirs): (Vec<_>, Vec<_>) = unwanted.map(|(tp, dir)| (tp.clone(), Arc::clone(dir))).unzip();
+        names.iter().for_each(|tp| state.forget_missing(tp));
+        drop(state);
+        // A failure takes that directory offline, and is logged there.
+        let _ = super::removal::write_recovery_points(dirs);
     }
 }
 

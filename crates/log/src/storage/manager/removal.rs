@@ -44,6 +44,7 @@ impl Manager {
     /// Renames an open log to `…-stray`, because it is out of use but may hold the only copy of some records. Blocks.
     pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid, why: &str) -> Result<(), StorageError> {
         let Some((dir, tp, from)) = unregister(log) else { return Ok(()) };
+        unless_full(dir.write_recovery_points())?;
         // A new log of this name must not be created inside the old one, so a full disk is a failure too.
         let to = rename_dir(&dir, &from, &tp, unique, "stray").inspect_err(|fault| dir.fail(fault))?;
         let (from, to) = (from.display(), to.display());
@@ -112,11 +113,7 @@ impl Manager {
     /// made when the power went, and is removed. Blocks.
     pub fn set_aside(&self, tp: &TopicPartition, unique: Uuid) -> Result<(), StorageError> {
         let dir = self.state.lock().found.get(tp).map(|entry| Arc::clone(&entry.dir));
-        if let Some(dir) = dir.filter(|dir| dir.marks(tp).is_some() || dir.synced_end(tp).offset > 0) {
-            // The next start would miss the log that takes this name, even if that has no records.
-            dir.note_cut(tp, 0);
-            unless_full(dir.write_recovery_points())?;
-        }
+        dir.map_or(Ok(()), |dir| clear_durable_ends(&[(tp, &dir)]))?;
         match self.rename_to_stray(tp, unique)? {
             Some((dir, to)) => {
                 let (from, to) = (dir.path_of(tp), to.display());
@@ -144,16 +141,23 @@ impl Manager {
             self.state.lock().found.iter().map(|(tp, entry)| (tp.clone(), entry.dir.clone())).collect();
         // They go first: whether one is needed depends on the log.
         let mut renamed = self.set_copies_aside(&wanted, &mut unique);
-        let mut count = 0;
+        let mut strays = Vec::new();
         for (tp, dir) in found.into_iter().filter(|(_, dir)| !dir.is_failed()) {
             let path = dir.path_of(&tp);
-            let outcome = dir.watch(topic_id_in(&dir, &path)).and_then(|id| match wanted(&tp, id) {
-                true => Ok(None),
-                false => Ok(self.rename_to_stray(&tp, unique())?.map(|(_, to)| (id, to))),
-            });
-            match outcome {
+            match dir.watch(topic_id_in(&dir, &path)) {
+                Ok(id) if wanted(&tp, id) => {}
+                Ok(id) => strays.push((tp, dir, id)),
+                Err(error) => tracing::error!("Failed to read the topic id of {}: {error}", path.display()),
+            }
+        }
+        // A failure takes that directory offline, and is logged there.
+        let _ = clear_durable_ends(&Vec::from_iter(strays.iter().map(|(tp, dir, _)| (tp, dir))));
+        let mut count = 0;
+        for (tp, dir, id) in strays.into_iter().filter(|(_, dir, _)| !dir.is_failed()) {
+            let path = dir.path_of(&tp);
+            match self.rename_to_stray(&tp, unique()) {
                 Ok(None) => {}
-                Ok(Some((id, to))) => {
+                Ok(Some((_, to))) => {
                     let (from, to, id) = (path.display(), to.display(), id.unwrap_or(TopicId::NIL));
                     tracing::warn!(
                         "Renamed the stray log {from} to {to}: topic id {id} has no replica on this broker"
@@ -205,6 +209,25 @@ impl Manager {
         state.found.remove(tp);
         Ok(Some((entry.dir, to)))
     }
+}
+
+/// Records durably that `logs` have no durable records, before they become strays. After a crash, the start would otherwise report a new log
+/// of the same name as missing, as long as that has no records. Writes each directory's checkpoint once, and returns the last error.
+fn clear_durable_ends(logs: &[(&TopicPartition, &Arc<LogDir>)]) -> Result<(), StorageError> {
+    let mut logs = logs.to_vec();
+    logs.retain(|(tp, dir)| dir.marks(tp).is_some() || dir.synced_end(tp).offset > 0);
+    logs.iter().for_each(|(tp, dir)| dir.note_cut(tp, 0));
+    write_recovery_points(logs.into_iter().map(|(_, dir)| Arc::clone(dir)).collect())
+}
+
+/// Writes the recovery points of each of `dirs` once, unless its disk is full, and returns the last error.
+pub(super) fn write_recovery_points(mut dirs: Vec<Arc<LogDir>>) -> Result<(), StorageError> {
+    let mut outcome = Ok(());
+    while let Some(dir) = dirs.pop() {
+        dirs.retain(|other| !Arc::ptr_eq(other, &dir));
+        outcome = unless_full(dir.write_recovery_points()).and(outcome);
+    }
+    outcome
 }
 
 /// Gives the directory of a log that nobody uses a name with `-stray`, or has it removed if nothing was ever in it.
