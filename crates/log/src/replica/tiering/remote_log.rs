@@ -10,7 +10,6 @@ use uuid::Uuid;
 use super::prepared_reads::PreparedReads;
 use super::status::{Activity, PartitionGauges, TopicCounters};
 use super::strays::Strays;
-use super::verify::Verified;
 use super::{Tiering, TieringError};
 use crate::config::remote_storage::TopicTiering;
 use crate::schema::messages::remote_log::{RemoteLogRequest, RemoteLogResponse};
@@ -50,6 +49,14 @@ pub(super) struct RemoteState {
     /// The offset and time of the last failed fetch, until a fetch returns that offset.
     pub(super) failed_fetch: Option<(Offset, Instant)>,
     pub(super) gauges: PartitionGauges,
+}
+
+/// The offset up to which the local segments had a readable remote copy.
+#[derive(Clone, Copy)]
+pub(super) struct Verified {
+    pub(super) to: Offset,
+    pub(super) at: Instant,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
 }
 
 /// The local log at one moment.

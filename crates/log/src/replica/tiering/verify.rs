@@ -5,25 +5,17 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::remote_log::RemoteLog;
+use super::remote_log::{RemoteLog, Verified};
 use super::tiered_partition::TieredPartition;
 use super::{Activity, TieringError};
 use crate::replica::partition::Partition;
 use crate::tiered::{Piece, RemoteSegment};
-use crate::types::{ErrorCode, LeaderEpoch, Offset};
+use crate::types::{ErrorCode, Offset};
 
 /// A follower waits so long for the check of the segments that it wants to skip. It copies those that the check did not reach.
 const CHECK_MAX: Duration = Duration::from_secs(30);
 /// The result of a check counts for so long, because the store can lose an object later.
 const VERIFIED_FOR: Duration = Duration::from_secs(30);
-
-/// The offset up to which the local segments had a readable remote copy.
-#[derive(Clone, Copy)]
-pub(super) struct Verified {
-    to: Offset,
-    at: Instant,
-    leader_epoch: Option<LeaderEpoch>,
-}
 
 async fn check_uploaded(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Result<(), TieringError> {
     let (leader_epoch, mut to) = (partition.leader_epoch(), Offset::MIN);
