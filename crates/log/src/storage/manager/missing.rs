@@ -160,7 +160,7 @@ impl Manager {
         let (names, dirs): (Vec<_>, Vec<_>) = unwanted.map(|(tp, dir)| (tp.clone(), Arc::clone(dir))).unzip();
         names.iter().for_each(|tp| state.forget_missing(tp));
         drop(state);
-        // A failure takes that directory offline, and is logged there.
+        // The next tick repeats a write that fails, unless that takes the directory offline.
         let _ = super::removal::write_recovery_points(dirs);
     }
 }

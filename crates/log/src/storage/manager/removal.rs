@@ -44,7 +44,8 @@ impl Manager {
     /// Renames an open log to `…-stray`, because it is out of use but may hold the only copy of some records. Blocks.
     pub(crate) fn retire_as_stray(&self, log: Log, unique: Uuid, why: &str) -> Result<(), StorageError> {
         let Some((dir, tp, from)) = unregister(log) else { return Ok(()) };
-        unless_full(dir.write_recovery_points())?;
+        // After a crash, a new topic of this name would count as missing. The rename has to follow even if this fails.
+        let _ = dir.write_recovery_points();
         // A new log of this name must not be created inside the old one, so a full disk is a failure too.
         let to = rename_dir(&dir, &from, &tp, unique, "stray").inspect_err(|fault| dir.fail(fault))?;
         let (from, to) = (from.display(), to.display());
@@ -150,7 +151,7 @@ impl Manager {
                 Err(error) => tracing::error!("Failed to read the topic id of {}: {error}", path.display()),
             }
         }
-        // A failure takes that directory offline, and is logged there.
+        // The next tick repeats a write that fails, unless that takes the directory offline.
         let _ = clear_durable_ends(&Vec::from_iter(strays.iter().map(|(tp, dir, _)| (tp, dir))));
         let mut count = 0;
         for (tp, dir, id) in strays.into_iter().filter(|(_, dir, _)| !dir.is_failed()) {
@@ -169,12 +170,13 @@ impl Manager {
             }
         }
         let namesakes = std::mem::take(&mut self.state.lock().namesakes);
-        for (tp, id, entry) in namesakes {
-            // One without an id is in the way of the other.
-            if entry.dir.is_failed() || (!id.is_nil() && wanted(&tp, Some(id))) {
-                self.state.lock().namesakes.push((tp, id, entry));
-                continue;
-            }
+        // One without an id is in the way of the other.
+        let (staying, strays): (Vec<_>, Vec<_>) = namesakes
+            .into_iter()
+            .partition(|(tp, id, entry)| entry.dir.is_failed() || (!id.is_nil() && wanted(tp, Some(*id))));
+        self.state.lock().namesakes.extend(staying);
+        let _ = clear_durable_ends(&Vec::from_iter(strays.iter().map(|(tp, _, entry)| (tp, &entry.dir))));
+        for (tp, id, entry) in strays {
             match take_name(&entry, &tp, unique()) {
                 Ok(to) => {
                     let (from, to) = (entry.dir.path_of(&tp), to.display());
