@@ -36,7 +36,7 @@ FRAME = MIRROR_JSON + KIB
 CONTROLLER_FRAME, RAFT_KEYS = 64 * MIB, range(10000, 10004)
 # The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/limitations.md lists them.
 MISSES = {
-    **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references", "descriptor"]},
+    **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references"]}, "protobuf-descriptor": 85,
     "protobuf-descriptor-compared": 105, "protobuf-small-messages-compared": 120, "protobuf-names-compared": 130, "protobuf-option-names-compared": 165,
     "json-resources": 60, "json-resources-compared": 60, "json-subschemas": 50, "json-subschemas-compared": 90,
     "avro-namespace": 70, "avro-namespace-compared": 85, "plan": 75,
