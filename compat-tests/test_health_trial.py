@@ -54,6 +54,9 @@ def test_the_trial_creates_nothing_and_passes_with_coordinators(start):
 
 def test_an_internal_topic_that_cannot_be_created_is_named_with_the_log_line(start):
     node, cli = start("trial-creation", {"offsets.topic.replication.factor": 3, "transaction.state.log.replication.factor": 2})
+    found = health(cli)[1]
+    assert set(found) == {"TOPIC_CREATION_BLOCKED"} and "offsets.topic.replication.factor" in found["TOPIC_CREATION_BLOCKED"], "nothing can be consumed yet"
+    cli.run("topics", "create", "orders")
     status, found = health(cli)
     assert status == "unhealthy" and "offsets.topic.replication.factor" in found["TRIAL_FAILED"]
     assert "__transaction_state" in found["TOPIC_CREATION_BLOCKED"] and "__transaction_state" not in found["TRIAL_FAILED"]

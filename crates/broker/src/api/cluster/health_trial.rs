@@ -128,7 +128,11 @@ async fn still_waiting(broker: &Broker, watched: Vec<Watched>) -> Vec<Watched> {
 /// Has the controller validate the missing topics that this broker would create on first use.
 pub(super) async fn validate_creation(broker: &Broker) -> Vec<BrokerFailure> {
     let (image, config) = (broker.image(), &broker.config);
-    let is_wanted = |name: &str| name == CONSUMER_OFFSETS || broker.unmade_topics.has_failed_recently(name);
+    // Most consumers use a group, so the offsets topic is needed as soon as there is anything to consume.
+    let has_topics = image.topics().iter().next().is_some();
+    let is_wanted = |name: &str| {
+        (name == CONSUMER_OFFSETS && has_topics) || broker.unmade_topics.has_failed_recently(name)
+    };
     let lacks_brokers = usize::try_from(config.default_replication_factor)
         .is_ok_and(|it| it > image.brokers().iter().count());
     let mut names = vec![CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
