@@ -180,14 +180,19 @@ def test_a_name_is_reused_and_its_deleted_topics_are_told_apart(cluster, cli, na
     assert layout(cli, name)[2][0][2] == 1
 
 
-def test_a_transaction_that_ended_while_the_topic_was_deleted_is_reported(cluster, cli, name):
-    create_topics(cluster, name, replicas=3, config=KEPT)
-    fill(cluster, name, [b"before"])
+def begin_transaction(cluster, name, value):
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
     producer.init_transactions(60)
     producer.begin_transaction()
-    producer.produce(name, b"aborted")
+    producer.produce(name, value)
     assert producer.flush(60) == 0
+    return producer
+
+
+def test_a_transaction_that_ended_while_the_topic_was_deleted_is_reported(cluster, cli, name):
+    create_topics(cluster, name, replicas=3, config=KEPT)
+    fill(cluster, name, [b"before"])
+    producer = begin_transaction(cluster, name, b"aborted")
     delete(cluster, name)
     producer.abort_transaction(60)
     until("the transaction ends", lambda: cli.items("txn", "describe", name)[0]["state"] == "CompleteAbort")
@@ -201,11 +206,7 @@ def test_a_transaction_that_ended_while_the_topic_was_deleted_is_reported(cluste
 
 def test_an_open_transaction_is_not_reported_as_ended_under_a_new_name(cluster, cli, name):
     create_topics(cluster, name, replicas=3, config=KEPT)
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
-    producer.init_transactions(60)
-    producer.begin_transaction()
-    producer.produce(name, b"open")
-    assert producer.flush(60) == 0
+    producer = begin_transaction(cluster, name, b"open")
     delete(cluster, name)
     (restored,) = cli.items("topics", "restore", name, "--as", f"{name}.old")
     (note,) = (note for note in restored["notes"] if f"txn abort --topic {name}.old " in note)
