@@ -131,6 +131,10 @@ fn pinned_clusters_stay_well() {
         (100, "transformers worked off a dozen records at a time, and were taken for stuck after a minute"),
         (90168, "a controller that had started again let a broker lead on that others had replaced"),
         (100_003, "a replica that had left for want of room was compared as if it were in sync"),
+        (
+            800_237,
+            "a controller that waited to join had no space reserved, and exited when it joined on a full disk",
+        ),
     ];
     for (seed, what) in pinned {
         println!("seed {seed}: {what}");

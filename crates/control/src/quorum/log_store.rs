@@ -109,11 +109,14 @@ impl LogStore {
         me: NodeId,
         directory_id: Uuid,
     ) -> Result<LogStore, MetadataLogError> {
-        let files = MetadataLog::open(disk.clone(), dir, segment_bytes)?;
+        let mut files = MetadataLog::open(disk.clone(), dir, segment_bytes)?;
         let mut vote = quorum_state::read(&*disk, dir, me)
             .map_err(|source| MetadataLogError::Io { path: dir.join(quorum_state::FILE_NAME), source })?;
         let lost = LostState::find(&*disk, dir, &files, me, &mut vote)
             .map_err(|source| MetadataLogError::Io { path: dir.to_owned(), source })?;
+        if lost.missing_records.is_none() {
+            files.reserve_if_new()?;
+        }
         let vote = Mutex::new(VoteState {
             vote,
             deferred: None,

@@ -188,10 +188,11 @@ impl Observer {
         failure: watch::Sender<Option<String>>,
     ) -> Result<Observer, QuorumError> {
         let dir = config.log_dir.join(super::METADATA_LOG_DIR);
-        let log = MetadataLog::open(env.disk.clone(), &dir, config.segment_bytes)?;
+        let mut log = MetadataLog::open(env.disk.clone(), &dir, config.segment_bytes)?;
         super::start::write_partition_metadata(env, &dir)?;
         let mut applier = Applier::new(publisher, config.features.clone());
         let bytes_since_snapshot = apply_stored(&*env.disk, &dir, &log, &mut applier)?;
+        log.reserve_if_new()?;
         applier.publish();
         Ok(Observer {
             env: env.clone(),

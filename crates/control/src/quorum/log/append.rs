@@ -126,6 +126,22 @@ impl MetadataLog {
         Ok(Place { segment: name, position })
     }
 
+    /// Creates the first segment of a new log, which holds its reserved space. A node can wait long for its first entry, and the disk can
+    /// fill up meanwhile.
+    pub(in crate::quorum) fn reserve_if_new(&mut self) -> Result<(), MetadataLogError> {
+        if !self.segments.is_empty() || self.contents.end > 0 {
+            return Ok(());
+        }
+        match self.roll(0) {
+            // No entry is at risk, and the first append tries again.
+            Err(MetadataLogError::Io { source, .. }) if is_full(&source) => {
+                self.failed = false;
+                Ok(())
+            }
+            rolled => rolled,
+        }
+    }
+
     /// Sees to it that there is room behind the end, if the disk has any.
     fn reserve(&mut self) {
         let wanted = RESERVED_BYTES.min(self.segment_bytes);

@@ -274,6 +274,31 @@ fn a_log_that_begins_a_file_keeps_its_room() {
 }
 
 #[test]
+fn a_new_log_has_space_for_its_first_entries_after_a_power_loss() {
+    for seed in 0..16 {
+        let disk = SimDisk::new();
+        let open = || MetadataLog::open(Arc::new(disk.clone()), Path::new("/m"), 1 << 20).unwrap();
+        open().reserve_if_new().unwrap();
+        disk.set_capacity(Some(disk.used()));
+        disk.crash(&mut Rng::new(seed));
+        let mut log = open();
+        log.lend_room(|| crate::env::disk::replace_file(&disk, Path::new("/m/vote"), b"1")).unwrap();
+        append(&mut log, (0..100).map(|i| normal(i, &[1000])).collect());
+    }
+}
+
+#[test]
+fn a_new_log_on_a_full_disk_opens_and_is_written_later() {
+    let disk = SimDisk::new();
+    let mut log = MetadataLog::open(Arc::new(disk.clone()), Path::new("/m"), 1 << 20).unwrap();
+    disk.set_room_for_files(false);
+    log.reserve_if_new().unwrap();
+    disk.set_room_for_files(true);
+    append(&mut log, vec![normal(0, &[100])]);
+    assert_eq!(indexes(&log), [0]);
+}
+
+#[test]
 fn the_space_reserved_in_an_empty_segment_survives_a_power_loss() {
     for seed in 0..16 {
         let disk = SimDisk::new();
