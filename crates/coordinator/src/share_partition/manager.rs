@@ -103,9 +103,15 @@ impl SharePartitions {
         self.partitions.lock().get(key).cloned()
     }
 
-    /// A member of the group begins to read these partitions. Where somebody was left behind who had a session here before, the
-    /// group may have been deleted and made again meanwhile, or its positions begun anew: they are checked.
+    /// The former name of [`SharePartitions::check_states`].
+    #[deprecated(note = "use `check_states`")]
     pub fn session_begun(&self, group: &Arc<str>, partitions: &[TopicIdPartition]) {
+        self.check_states(group, partitions);
+    }
+
+    /// Checks the cached states of these partitions with the share coordinator. The group may have been recreated, or its offsets
+    /// reset, since they were loaded.
+    pub fn check_states(&self, group: &Arc<str>, partitions: &[TopicIdPartition]) {
         for &(topic, partition) in partitions {
             if let Some(share) = self.get(&ShareKey { group: Arc::clone(group), topic, partition }) {
                 share.check_state();

@@ -112,9 +112,13 @@ async fn answer(
     added.retain(|(topic, _)| !denied.contains_key(topic));
     // A member that rejoins after an offset reset may keep its session, and only name its partitions again.
     // Acknowledgements need no check: the share coordinator rejects them if the state is outdated.
-    let acknowledged: BTreeSet<TopicIdPartition> = acks.iter().map(|(at, _)| *at).collect_btree();
-    let assigned: Vec<_> = added.iter().copied().filter(|at| !acknowledged.contains(at)).collect();
-    cx.broker.share.session_begun(&session.0, &assigned);
+    if acks.is_empty() {
+        cx.broker.share.check_states(&session.0, &added);
+    } else if acks.len() < named(request).count() {
+        let acknowledged: BTreeSet<TopicIdPartition> = acks.iter().map(|(at, _)| *at).collect_btree();
+        let assigned: Vec<_> = added.iter().copied().filter(|at| !acknowledged.contains(at)).collect();
+        cx.broker.share.check_states(&session.0, &assigned);
+    }
     cx.connection.has_share_sessions.store(true, Ordering::Relaxed);
     let outcomes = acks::keep(cx, &session, acks).await;
     let mut answers = if epoch == FINAL_EPOCH || fetches_nothing || wanted.is_empty() {
