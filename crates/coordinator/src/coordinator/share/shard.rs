@@ -273,6 +273,13 @@ fn write(
     let unsettled = what.batches.iter().flat_map(|batch| state.unsettled_parts(*batch));
     // One more than fits is enough for the check below.
     what.batches = unsettled.take(cx.max_batch_bytes / BATCH_BYTES + 1).collect();
+    // At the same start offset, a lower count is outdated unless a later delivery has reopened a settled record.
+    if what.start_offset == state.start_offset
+        && what.delivery_complete_count < state.delivery_complete_count
+        && !what.batches.iter().any(|batch| state.is_reopened_by(*batch))
+    {
+        what.delivery_complete_count = -1;
+    }
     // The next snapshot may have all of them, and has to fit in a batch.
     if (state.batches.len() + what.batches.len()) * BATCH_BYTES > cx.max_batch_bytes {
         return Err(ErrorCode::InvalidRequest);

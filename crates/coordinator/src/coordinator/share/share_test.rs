@@ -242,6 +242,24 @@ fn a_delayed_write_does_not_undo_acknowledgements() {
 }
 
 #[test]
+fn only_a_later_delivery_lowers_the_complete_count_at_one_start_offset() {
+    for updates in [0, 500] {
+        let mut machine = Machine::new(updates);
+        machine.initialize(0, 0, 0).expect("new");
+        machine.read(0, 1).expect("initialized");
+        let mut count_after = |delivery_complete_count: i32, written: StateBatch| {
+            let what = Write { delivery_complete_count, ..write(1, 20, &[written]) };
+            machine.write(0, what).expect("accepted");
+            machine.summary(0).expect("initialized").delivery_complete_count
+        };
+        assert_eq!(count_after(3, batch(22, 24, 2, 1)), 3);
+        assert_eq!(count_after(1, batch(22, 22, 2, 1)), 3, "a delayed acknowledgement");
+        assert_eq!(count_after(0, batch(20, 29, 0, 1)), 3, "a delayed release");
+        assert_eq!(count_after(2, batch(24, 24, 0, 2)), 2, "the release of a later delivery");
+    }
+}
+
+#[test]
 fn later_batches_lie_over_earlier_ones() {
     let mut batches = Vec::new();
     overlay(&mut batches, &[batch(0, 99, 0, 1)], 0);

@@ -49,6 +49,11 @@ pub struct StateBatch {
 }
 
 impl StateBatch {
+    /// True if the records are acknowledged or archived.
+    fn is_settled(&self) -> bool {
+        matches!(self.state, 2 | 4)
+    }
+
     fn is_followed_by(&self, next: &StateBatch) -> bool {
         self.last + 1 == next.first && (self.state, self.count) == (next.state, next.count)
     }
@@ -84,7 +89,7 @@ impl ShareState {
         let overlapping = self.batches[from..].iter().take_while(|old| old.first <= batch.last);
         let mut parts = Vec::new();
         let mut first = batch.first;
-        for settled in overlapping.filter(|old| matches!(old.state, 2 | 4) && old.count >= batch.count) {
+        for settled in overlapping.filter(|old| old.is_settled() && old.count >= batch.count) {
             if first < settled.first {
                 parts.push(StateBatch { first, last: settled.first - 1, ..batch });
             }
@@ -94,6 +99,13 @@ impl ShareState {
             parts.push(StateBatch { first, ..batch });
         }
         parts
+    }
+
+    /// True if storing `batch` makes an acknowledged or archived record unsettled again.
+    pub(super) fn is_reopened_by(&self, batch: StateBatch) -> bool {
+        let from = self.batches.partition_point(|old| old.last < batch.first);
+        let mut overlapping = self.batches[from..].iter().take_while(|old| old.first <= batch.last);
+        !batch.is_settled() && overlapping.any(StateBatch::is_settled)
     }
 }
 
