@@ -169,6 +169,7 @@ def test_a_share_group_that_an_unclean_election_leaves_beyond_the_log_is_reporte
     shutil.rmtree(lost.data)
     cluster.start()
     cli(node, "cluster elect --unclean t --yes")
+    until("the controller warns", lambda: "Share groups may skip new records after the unclean election for t-0" in node.since_start())
     warning = "Share group g is at offset 3 of t-0, beyond the log end offset 0"
     with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "g"}) as consumer:
         consumer.subscribe(["t"])

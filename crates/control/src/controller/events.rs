@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::config::{broker, client_metrics, group, topic};
 use crate::env::Clock;
 use crate::metadata::configs::{ConfigResource, ResourceType};
@@ -194,7 +195,7 @@ fn is_return_of_only_replica(image: &MetadataImage, before: &Partition) -> bool 
 fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &ControllerStats) {
     let [mut added, mut elected, mut offline, mut shrunk, mut expanded, mut started, mut ended] =
         <[Changes; 7]>::default();
-    let mut unclean = 0;
+    let mut unclean = Changes::default();
     for (id, indexes) in &delta.partitions {
         let (Some(was), Some(is)) = (delta.before.topics().get_by_id(*id), image.topics().get_by_id(*id))
         else {
@@ -236,8 +237,8 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
                 && !is_return_of_only_replica(image, old)
             {
                 stats.unclean_elections.add(1);
-                unclean += 1;
-                if unclean <= LINES_MAX {
+                unclean.add_if(true, name);
+                if unclean.count <= LINES_MAX {
                     let name = name();
                     tracing::warn!(
                         "Unclean leader election for {name}: broker {leader} was not in the ISR, so records may be lost"
@@ -245,6 +246,15 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
                 }
             }
         }
+    }
+    // A leader detects the skip only while its log is shorter than the start offset, and share consumers get no error.
+    if let Some(partitions) = unclean.summary()
+        && image.topics().get(SHARE_GROUP_STATE).is_some()
+    {
+        tracing::warn!(
+            "Share groups may skip new records after the unclean election for {partitions}. If records were lost, move the \
+             groups that had read them back with `ottla groups reset-offsets`"
+        );
     }
     if let Some(partitions) = offline.summary() {
         tracing::warn!("No leader is available for {partitions}");
