@@ -36,10 +36,11 @@ FRAME = MIRROR_JSON + KIB
 CONTROLLER_FRAME, RAFT_KEYS = 64 * MIB, range(10000, 10004)
 # The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/limitations.md lists them.
 MISSES = {
-    **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references"]}, "protobuf-descriptor": 85,
-    "protobuf-descriptor-compared": 105, "protobuf-small-messages-compared": 120, "protobuf-names-compared": 130, "protobuf-option-names-compared": 165,
+    **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references", "large-reference"]},
+    "protobuf-descriptor": 85, "protobuf-descriptor-compared": 105, "protobuf-small-messages-compared": 120, "protobuf-names-compared": 130,
+    "protobuf-option-names-compared": 165,
     "json-resources": 60, "json-resources-compared": 60, "json-subschemas": 50, "json-subschemas-compared": 90,
-    "avro-namespace": 70, "avro-namespace-compared": 85, "plan": 75,
+    "avro-namespace": 70, "avro-namespace-compared": 85,
 }
 
 
@@ -544,6 +545,13 @@ def idle_node(request):
     yield node_for
     for node in nodes:
         node.end(getattr(request.session, "some_failed", False))
+
+
+@pytest.mark.parametrize(("topics", "repeated"), [(array(b"\2t\1\0", 2), "t"), (b"\2\2t" + array(bytes(13), 2) + b"\0", "t-0")], ids=["topic", "partition"])
+def test_a_seek_cannot_repeat_a_topic_or_a_partition(idle_node, topics, repeated):
+    node = idle_node(INPUTS[0])
+    assert f"lists {repeated} twice" in over_kafka(node, 10021, b"\2g" + bytes(9) + topics + b"\0")()[1]
+    node.is_reusable = True
 
 
 @contextlib.contextmanager

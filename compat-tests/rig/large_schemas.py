@@ -11,7 +11,7 @@ from .wire import unsigned
 
 SCHEMA_BYTES = 1 << 20
 JSON_VALUES = 100_000
-PROTOBUF_ELEMENTS = 20_000
+PROTOBUF_ELEMENTS, PROTOBUF_ELEMENTS_WITH_REFERENCES = 20_000, 30_000
 
 
 @dataclasses.dataclass
@@ -125,4 +125,7 @@ SHAPES = {
     "protobuf-descriptor": Shape("PROTOBUF", lambda n: descriptor(2 * n + 1), (PROTOBUF_ELEMENTS - 1) // 2, ELEMENTS),
     "protobuf-references": Shape("PROTOBUF", lambda n: IMPORTS + each("message @{}", n), PROTOBUF_ELEMENTS - 9, ELEMENTS,
                                  documented_references("message r# {} //", "")),
+    "protobuf-large-reference": Shape("PROTOBUF", lambda n: "syntax='proto3';import 'r0';" + each("message @{}", n), PROTOBUF_ELEMENTS - 3,
+                                      f"{PROTOBUF_ELEMENTS_WITH_REFERENCES} declarations",
+                                      lambda: ["syntax='proto3';" + each("message r@{}", PROTOBUF_ELEMENTS_WITH_REFERENCES - PROTOBUF_ELEMENTS)]),
 }

@@ -1,5 +1,6 @@
 //! ControlGroup: one step of a pause, a resume or a live seek.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -63,7 +64,12 @@ async fn control(cx: &RequestContext, request: ControlGroupRequest) -> Result<Co
         Refusal::new(ErrorCode::InvalidRequest, format!("Unknown action {}", request.action))
     })?;
     let image = cx.broker.image();
-    let topics = request.topics.iter().map(|topic| commit_topic(cx, &image, topic));
+    // Without repetitions, the size of the cluster bounds the work for a request.
+    let mut seen = BTreeSet::new();
+    let topics = request.topics.iter().map(|topic| {
+        let checked = commit_topic(cx, &image, topic)?;
+        if seen.insert(checked.id) { Ok(checked) } else { Err(listed_twice(&checked.name)) }
+    });
     let mut request = ControlRequest {
         starts: Starts::new(),
         topics: topics.collect::<Result<_, _>>()?,
@@ -100,6 +106,10 @@ fn audit_target(request: &ControlRequest) -> String {
     format!("{step} {}{}", request.group, offsets.take(AUDITED_OFFSETS_MAX).collect::<String>())
 }
 
+fn listed_twice(name: &str) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, format!("The request lists {name} twice"))
+}
+
 fn commit_topic(
     cx: &RequestContext,
     image: &MetadataImage,
@@ -108,6 +118,7 @@ fn commit_topic(
     let name = shortened(&topic.name, NAME_BYTES_MAX);
     let found = topic_to_commit(cx, image, None, &topic.name)
         .map_err(|error| Refusal::new(error, format!("Cannot move the offsets of topic {name}")))?;
+    let mut seen = BTreeSet::new();
     let partition = |&SeekPartition { index, offset }: &SeekPartition| match found.partition(index) {
         None => Err(Refusal::new(
             ErrorCode::UnknownTopicOrPartition,
@@ -117,6 +128,7 @@ fn commit_topic(
             ErrorCode::InvalidRequest,
             format!("The offset {offset} of {name}-{index} is negative"),
         )),
+        Some(_) if !seen.insert(index) => Err(listed_twice(&format!("{name}-{index}"))),
         Some(_) => Ok(CommitPartition { index, offset, leader_epoch: -1, metadata: Arc::default() }),
     };
     let partitions = topic.partitions.iter().map(partition).collect::<Result<_, _>>()?;

@@ -186,15 +186,38 @@ async fn preview(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
     Ok(page.with(&Card::new("Preview").note(&note).with(&table).with(&form)).into())
 }
 
-async fn apply(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
-    let entry = |entry: &str| {
-        let (partition, offset) = entry.rsplit_once(':')?;
-        let (topic, index) = partition.rsplit_once(':')?;
-        Some(((topic.to_owned(), index.parse().ok()?), offset.parse().ok()?))
-    };
+/// Parses `topic:partition:offset`.
+fn parse_entry(entry: &str) -> Option<(&str, i32, i64)> {
+    let (partition, offset) = entry.rsplit_once(':')?;
+    let (topic, index) = partition.rsplit_once(':')?;
+    Some((topic, index.parse().ok()?, offset.parse().ok()?))
+}
+
+/// The offsets that a preview has put into its form. They are copied only for partitions that exist, so the size of the cluster bounds
+/// the memory of a reset.
+async fn previewed_offsets(cx: &Context) -> Outcome<BTreeMap<Partition, i64>> {
     check_partition_count(cx.text("plan").split(',').count())?;
-    let offsets: Option<BTreeMap<Partition, i64>> = cx.text("plan").split(',').map(entry).collect();
-    let offsets = offsets.ok_or_else(|| invalid("Invalid plan: preview the reset again"))?;
+    let mut by_topic: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
+    for entry in cx.text("plan").split(',') {
+        let (topic, index, offset) =
+            parse_entry(entry).ok_or_else(|| invalid("Invalid plan: preview the reset again"))?;
+        by_topic.entry(topic).or_default().insert(index, offset);
+    }
+    let mut offsets = BTreeMap::new();
+    for (topic, mut planned) in by_topic {
+        let existing =
+            topics::partitions(&cx.client, topic, &[]).await.needs("Describe", Resource::Topic(topic))?;
+        offsets
+            .extend(existing.into_iter().filter_map(|it| planned.remove(&it.1).map(|offset| (it, offset))));
+        if let Some(index) = planned.keys().next() {
+            return Err(invalid(format!("Topic {topic} has no partition {index}. Preview the reset again")));
+        }
+    }
+    Ok(offsets)
+}
+
+async fn apply(cx: &Context, loaded: &LoadedGroup) -> Outcome<Reply> {
+    let offsets = previewed_offsets(cx).await?;
     let targets = offsets
         .iter()
         .map(|(partition, offset)| (partition.clone(), ResetTo::Offset(*offset)))
