@@ -155,6 +155,7 @@ fn settings_are_compared_by_value_and_removed_only_by_pruning() {
         ("deletion.protection.enable", "true"),
         ("deletion.grace.ms", "1"),
         ("min.insync.replicas", "2"),
+        ("flush.messages", "1"),
         ("confluent.value.schema.validation", "true"),
         ("unclean.leader.election.enable", "true"),
         ("leader.replication.throttled.replicas", "*"),
