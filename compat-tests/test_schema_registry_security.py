@@ -3,11 +3,11 @@ import base64
 import contextlib
 import itertools
 import json
-import os
 import select
 import ssl
 import struct
 import subprocess
+import sys
 import timeit
 
 import pytest
@@ -382,7 +382,7 @@ def test_a_backlog_of_validations_does_not_delay_another_user(new_broker):
 
     one = new_broker("registry-backlog", SASL, start=False)
     # The number of threads depends on that of the CPUs.
-    one.inside = ["taskset", "-c", str(min(os.sched_getaffinity(0)))]
+    one.inside = [sys.executable, "-c", "import os, sys; os.sched_setaffinity(0, [min(os.sched_getaffinity(0))]); os.execv(sys.argv[1], sys.argv[1:])"]
     enable_registry(one)
     one.start()
     for topic in ("plain", "heavy"):
