@@ -252,6 +252,6 @@ def test_listing_restoring_and_purging_need_acls(cluster, cli, name, tmp_path):
     assert "needs Write" in alice.run(*renamed, status=1).stderr
     allow("Write", f"{name}.mine")
     allow("AlterConfigs", name)
-    alice.run(*renamed, "--retention-ms", "1", "--dry-run")
+    alice.run(*renamed, "--retention-ms", "-1", "--dry-run")
     alice.run("topics", "purge", name, "--yes")
     assert deleted(cli, name) == []

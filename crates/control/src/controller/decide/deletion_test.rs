@@ -213,6 +213,10 @@ fn a_restore_that_retention_would_empty_needs_a_new_retention() {
     assert_rejected(cluster.restore(&unchanged()), ErrorCode::PolicyViolation, "--retention-ms");
     let with = |ms| Restore { retention_ms: Some(ms), ..unchanged() };
     assert_rejected(cluster.restore(&with(-2)), ErrorCode::InvalidConfig, "retention.ms");
+    for ms in [0, 7, 60_000] {
+        assert_rejected(cluster.restore(&with(ms)), ErrorCode::PolicyViolation, "all its records");
+    }
+    assert_eq!(restore(&cluster.facts(), &with(60_001), cluster.now).unwrap().1.retention_ms, 60_001);
     cluster.restore(&with(-1)).unwrap();
     assert_eq!(&*cluster.image.configs().of(&ConfigResource::topic("t"))["retention.ms"], "-1");
 }

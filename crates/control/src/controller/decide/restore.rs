@@ -56,9 +56,9 @@ pub fn restore(
     let config = facts.layers().topic(&state.configs);
     let retention_ms = if config.cleanup_delete { config.retention_ms } else { -1 };
     let age_ms = now.saturating_sub(deleted.deleted_at);
-    if wanted.retention_ms.is_none() && (0..=age_ms).contains(&retention_ms) {
+    if (0..=age_ms).contains(&retention_ms) {
         let message = format!(
-            "Topic '{}' was deleted {age_ms} ms ago and has retention.ms={retention_ms}, so retention would delete all its records \
+            "Topic '{}' was deleted {age_ms} ms ago, so retention.ms={retention_ms} would delete all its records \
              at once. Restore it with a longer retention (--retention-ms; -1 for no limit).",
             deleted.name
         );
