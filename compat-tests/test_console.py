@@ -179,7 +179,9 @@ def test_a_topic_is_created_altered_protected_deleted_and_restored(console, clus
 
     console.click("Deleted")
     console.click("Restore", row="life")
-    assert "Topic life-2 is restored" in console.submit("Restore topic", name="life-2")
+    assert "is shorter than the topic's" in console.submit("Restore topic", name="life-2", retention="3600000")
+    restored = console.submit("Restore topic", name="life-2", retention="30d")
+    assert "Topic life-2 is restored" in restored and "retention.ms=2592000000" in restored
     console.open("/topic/records", topic="life-2")
     console.reload_until("the record is back", lambda _: console.records() == [(0, 0, "null", "kept")])
     console.open("/topic/delete", topic="life-2")

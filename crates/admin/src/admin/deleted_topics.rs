@@ -36,7 +36,7 @@ pub struct RestoredTopic {
     pub id: TopicId,
     pub partition_count: i32,
     /// The age at which its records are deleted; -1 if they never are.
-    pub(crate) retention_ms: Ms,
+    pub retention_ms: Ms,
     /// Its name when it was deleted.
     old_name: String,
 }

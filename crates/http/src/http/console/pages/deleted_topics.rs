@@ -3,12 +3,13 @@
 use super::context::{Context, propagated};
 use super::failure::{Needs as _, Outcome, Resource, invalid};
 use super::form::{Field, Form};
-use super::text::Url;
+use super::text::{self, Url};
 use super::view::{Card, Notice, Page, Span, Table, Tone, row};
 use super::{Done, Reply, topic, topics as topic_list};
 use crate::admin::deleted_topics::{self, RestoreOptions};
-use crate::admin::topics;
-use crate::types::{TopicId, uuid_from_base64};
+use crate::admin::items::has_code;
+use crate::admin::{topics, units};
+use crate::types::{ErrorCode, Ms, TopicId, uuid_from_base64};
 
 pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
     let mut deleted = deleted_topics::list(&cx.client, None).await?;
@@ -47,16 +48,50 @@ fn subpage(cx: &Context, action: &str) -> Page {
 }
 
 pub(super) async fn restore_form(cx: &Context) -> Outcome<Reply> {
-    let retention = "Raise it if the records are older than the topic's `retention.ms`. Use -1 for no limit.";
+    let retention = "Raise it if the records are older than the topic's `retention.ms`. \
+                     In milliseconds, or with a unit: `30d`. Use -1 for no limit.";
     let form = Form::post(cx, cx.url.clone(), "Restore topic")
         .field(
             Field::text("name", "New name")
                 .placeholder("Unchanged")
                 .hint("Enter one if another topic has taken the name."),
         )
-        .field(Field::text("retention", "Retention in milliseconds").placeholder("Unchanged").hint(retention))
+        .field(Field::text("retention", "Retention").placeholder("Unchanged").hint(retention))
         .cancel(Url::new("/topics/deleted"));
     Ok(subpage(cx, "Restore").with(&Card::default().with(&form)).into())
+}
+
+fn retention(cx: &Context) -> Outcome<Option<Ms>> {
+    let value = units::expand("retention.ms", cx.text("retention").trim()).map_err(invalid)?;
+    if value.is_empty() {
+        return Ok(None);
+    }
+    let why = || format!("Invalid retention {value}: use milliseconds, or a duration such as 30d");
+    value.parse::<Ms>().map(Some).map_err(|_| invalid(why()))
+}
+
+/// Rejects a retention below the topic's own: it can delete records, and this form has no confirmation.
+async fn check_retention(cx: &Context, options: &RestoreOptions) -> Outcome<()> {
+    let Some(wanted @ 0..) = options.retention_ms else { return Ok(()) };
+    let unchanged = RestoreOptions {
+        id: options.id,
+        new_name: options.new_name.clone(),
+        retention_ms: None,
+        dry_run: true,
+    };
+    let result = deleted_topics::restore(&cx.client, cx.text("topic"), &unchanged).await;
+    // The topic's own retention would delete all records, so the controller accepts only a longer one.
+    if has_code(&result, ErrorCode::PolicyViolation) {
+        return Ok(());
+    }
+    let current = result?.retention_ms;
+    if current < 0 || wanted < current {
+        return Err(invalid(format!(
+            "A retention of {} is shorter than the topic's, and can delete records. Raise it or leave it empty",
+            text::duration(wanted)
+        )));
+    }
+    Ok(())
 }
 
 pub(super) async fn restore(cx: &Context) -> Outcome<Reply> {
@@ -65,9 +100,10 @@ pub(super) async fn restore(cx: &Context) -> Outcome<Reply> {
     let options = RestoreOptions {
         id: Some(topic_id(cx)?),
         new_name: new_name.map(str::to_owned),
-        retention_ms: cx.number("retention")?,
+        retention_ms: retention(cx)?,
         dry_run: false,
     };
+    check_retention(cx, &options).await?;
     let restored = deleted_topics::restore(&cx.client, name, &options).await?;
     propagated(&|| Box::pin(async { topics::partitions(&cx.client, &restored.name, &[]).await.is_ok() }))
         .await;
