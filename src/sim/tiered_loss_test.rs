@@ -621,3 +621,25 @@ fn a_read_of_another_segment_does_not_hide_a_lost_object() {
         assert_eq!(rig.replicas(1).tiering_problem(), None);
     });
 }
+
+/// At this rate an attempt takes 10 s, and a failure without a retry is forgotten after 6 s.
+#[test]
+fn a_failed_upload_is_reported_until_a_slow_retry_succeeds() {
+    with_tiering(&["remote.log.manager.copy.max.bytes.per.second=81"], async |rig| {
+        rig.inject(Some(Method::CompleteUpload), "", Effect::Fail);
+        rig.create(&[1], &[EVICT]).await;
+        rig.produce(10).await;
+        rig.until_problem(1, "Failed to copy a segment of t-0").await;
+        for second in 0..25 {
+            sleep(ms(1000)).await;
+            assert!(
+                rig.replicas(1).tiering_problem().is_some(),
+                "healthy after {second} s without an upload"
+            );
+        }
+        rig.heal_store();
+        rig.until_healthy(1).await;
+        // The first upload ends the problem, although two more segments are due.
+        rig.until_offset(LATEST_TIERED, 2).await;
+    });
+}

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::TieringError;
 use super::remote_log::RemoteLog;
 use super::tiered_partition::{TieredPartition, wait_for_quota};
+use super::{Activity, TieringError};
 use crate::config::remote_storage::TopicTiering;
 use crate::replica::partition::Partition;
 use crate::replica::upkeep::indexes::IndexRebuilder;
@@ -37,7 +37,12 @@ pub(super) async fn run(remote: Arc<RemoteLog>, partition: Arc<Partition>) -> Re
     }
     loop {
         let _permit = remote.tiering.pools_of(&partition).copiers.acquire().await;
+        remote.tiering.report_copy_attempt(&remote.key);
         let copied = copy_next(&remote, &partition).await;
+        // Health must not report an old failure until the whole backlog is uploaded.
+        if matches!(copied, Ok(true)) {
+            remote.tiering.report(Activity::Copy, Some(&remote.key), Ok(()));
+        }
         let mut state = remote.state.lock();
         state.uploading = None;
         match copied {

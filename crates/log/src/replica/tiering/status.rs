@@ -78,11 +78,25 @@ pub struct TieringStatus {
 
 type ProblemKey = (Activity, Option<Arc<PartitionKey>>);
 
+struct Problem {
+    failed_at: Instant,
+    message: String,
+    /// Whether an object is missing or corrupt.
+    is_corrupt: bool,
+    is_being_retried: bool,
+}
+
+impl Problem {
+    fn is_recent(&self, memory: Duration) -> bool {
+        self.is_being_retried || self.failed_at.elapsed() <= memory
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Monitor {
     topics: Mutex<BTreeMap<TopicId, Arc<TopicCounters>>>,
-    /// The last failure of each activity that has not succeeded since, with true if an object is missing or corrupt.
-    problems: Mutex<BTreeMap<ProblemKey, (Instant, String, bool)>>,
+    /// The last failure of each activity that has not succeeded since.
+    problems: Mutex<BTreeMap<ProblemKey, Problem>>,
     /// When stray segments were last found at each URL.
     strays: Mutex<BTreeMap<String, Instant>>,
     repeats: Repeats,
@@ -108,7 +122,12 @@ impl Tiering {
     ) {
         let key = (activity, partition.cloned());
         let error = match result {
-            Err(TieringError::Superseded) => return,
+            Err(TieringError::Superseded) => {
+                if let Some(problem) = self.monitor.problems.lock().get_mut(&key) {
+                    problem.is_being_retried = false;
+                }
+                return;
+            }
             Err(error) => error,
             Ok(()) => {
                 if self.monitor.problems.lock().remove(&key).is_some() && activity == Activity::Probe {
@@ -133,10 +152,19 @@ impl Tiering {
         }
         let memory = self.problem_memory();
         let mut problems = self.monitor.problems.lock();
-        problems.insert(key, (Instant::now(), message, is_corrupt));
+        problems
+            .insert(key, Problem { failed_at: Instant::now(), message, is_corrupt, is_being_retried: false });
         // The partition of an old failure may be gone, and then never reports a success.
-        while problems.last_key_value().is_some_and(|(_, (at, ..))| at.elapsed() > memory) {
+        while problems.last_key_value().is_some_and(|(_, problem)| !problem.is_recent(memory)) {
             problems.pop_last();
+        }
+    }
+
+    /// Keeps the last failure of an upload until the next [`Tiering::report`], because a retry can take any time to fail again.
+    pub(super) fn report_copy_attempt(&self, partition: &Arc<PartitionKey>) {
+        let (memory, key) = (self.problem_memory(), (Activity::Copy, Some(Arc::clone(partition))));
+        if let Some(problem) = self.monitor.problems.lock().get_mut(&key) {
+            problem.is_being_retried = problem.is_recent(memory);
         }
     }
 
@@ -155,7 +183,7 @@ impl Tiering {
         let keys = [(Activity::Probe, None), of_partition(Activity::Copy), of_partition(Activity::Cleanup)];
         let (memory, problems) = (self.problem_memory(), self.monitor.problems.lock());
         self.backend.is_err()
-            || keys.iter().any(|key| problems.get(key).is_some_and(|(at, ..)| at.elapsed() <= memory))
+            || keys.iter().any(|key| problems.get(key).is_some_and(|problem| problem.is_recent(memory)))
     }
 
     /// How long a failure counts if its activity does not run again. A retry can take that long to fail.
@@ -200,16 +228,16 @@ impl Tiering {
             *activity == Activity::TopicDeletion || key.as_deref().is_none_or(&exists)
         };
         let mut problems = self.monitor.problems.lock();
-        problems.retain(|key, (at, ..)| at.elapsed() <= memory && is_current(key));
-        let first = problems.values().next().map(|(_, message, _)| message.clone());
+        problems.retain(|key, problem| problem.is_recent(memory) && is_current(key));
+        let first = problems.values().next().map(|problem| problem.message.clone());
         drop(problems);
         first.or_else(|| self.slow_requests())
     }
 
     /// Reports corrupt and stray objects.
     pub(super) fn add_object_conditions(&self, conditions: &mut Conditions) {
-        for (_, message, _) in self.monitor.problems.lock().values().filter(|(.., is_corrupt)| *is_corrupt) {
-            conditions.add(Code::RemoteObjectCorrupt, message);
+        for problem in self.monitor.problems.lock().values().filter(|problem| problem.is_corrupt) {
+            conditions.add(Code::RemoteObjectCorrupt, &problem.message);
         }
         for (url, _) in self.monitor.strays.lock().iter().filter(|(_, at)| at.elapsed() <= STRAY_MEMORY) {
             conditions.add(Code::StrayRemoteSegments, url);
