@@ -2,30 +2,51 @@
 import json
 import re
 import shutil
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from confluent_kafka import ShareConsumer
 
 from rig import faults, segments
+from rig.admin import create_topics
+from rig.broker import Broker
 from rig.faults import METADATA_LOG
 from rig.runbook import LARGE, PARTITION, TOPIC, Runbook, corrupt, reconfigure, segment
 from rig.wait import until
 from test_cli_resources import produce_without_coordinator
 
 
+def read_with_share_group(node: Broker, record: str) -> None:
+    """Reads and acknowledges records in the share group billing until it receives `record`."""
+    with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "billing"}) as consumer:
+        consumer.subscribe([TOPIC])
+        until("the share group receives the record", lambda: record.encode() in [it.value() for it in consumer.poll(0.2)])
+        consumer.commit_sync()
+
+
 def test_partition_offline(book: Runbook) -> None:
     controller, leader, follower = book.configure(3)
     book.start("2:3")
+    create_topics(book.cluster, "__consumer_offsets", assignment=[[1]], config={"cleanup.policy": "compact"})
+    create_topics(book.cluster, "__share_group_state", assignment=[[1]])
+    book.ottla("configs set -g billing share.auto.offset.reset=earliest")
     follower.stop()
     book.write()
+    read_with_share_group(controller, book.records[-1])
     leader.kill()
     follower.start()
     book.until_logged(controller, "No leader")
     book.until_diagnosed("OFFLINE_PARTITIONS", "BROKERS_DOWN")
     assert PARTITION in book.run("cluster health", status=1)
     assert "partition-offline.md" in book.run("explain partition", status=3)
+    elected = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
     book.elect_unclean()
     book.records.pop()
+    book.write()
+    until("the share group is empty", lambda: "Empty" in book.ottla("groups list"))
+    book.run("reset-offsets", values={"2026-03-01T14:30:00Z": elected}, append="--yes")
+    read_with_share_group(controller, book.records[-1])
     faults.wipe_directories(leader)
     leader.start()
     book.finish()
