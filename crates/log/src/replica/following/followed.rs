@@ -91,7 +91,14 @@ impl<'a> FollowerReplica<'a> {
         let records = of_leader(self.epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
-            warn_of_missed_removals(&mut state, self.epoch, records, now);
+            warn_of_missed_removals(
+                self.partition,
+                &mut state,
+                self.epoch,
+                records,
+                took.high_watermark,
+                now,
+            );
             match state.log.for_append(WriteMode::Deferred).append_as_follower(records, now) {
                 Ok(_appended) => {
                     state.commit.on_append(records.len() as i64);
@@ -114,6 +121,9 @@ impl<'a> FollowerReplica<'a> {
             return Err(FollowError::NoRoom);
         }
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
+        if view.end >= took.high_watermark {
+            state.admission.end_lag();
+        }
         let sync = state.log.needs_sync_after_append(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)

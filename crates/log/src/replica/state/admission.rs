@@ -1,6 +1,6 @@
 //! The progress of the checks that a replica passes before it fetches.
 
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, Ms};
 
 /// The checks of one replica.
 #[derive(Default)]
@@ -13,6 +13,10 @@ pub(in crate::replica) struct Admission {
     cleared_in: Option<LeaderEpoch>,
     /// The leader epoch of a leader that does not report its removals, until the first records from it arrive.
     unreported_in: Option<LeaderEpoch>,
+    /// Since when the log has ended below the leader's high watermark.
+    lagging_since: Option<Ms>,
+    /// The leader epoch in which that lag has been checked for missed removals.
+    lag_checked_in: Option<LeaderEpoch>,
     /// The fetcher has let the partition go, and has to be given it again.
     is_fetcher_waiting: bool,
 }
@@ -67,6 +71,20 @@ impl Admission {
     /// True once after [`Admission::note_unreported`] for `epoch`.
     pub(in crate::replica) fn take_unreported(&mut self, epoch: LeaderEpoch) -> bool {
         self.unreported_in.take() == Some(epoch)
+    }
+
+    /// Records a lag that began at `since`, unless one is recorded already. Returns the start of the recorded lag.
+    pub(in crate::replica) fn note_lag(&mut self, since: Ms) -> Ms {
+        *self.lagging_since.get_or_insert(since)
+    }
+
+    /// Returns true once for each lag and leader epoch.
+    pub(in crate::replica) fn begin_lag_check(&mut self, epoch: LeaderEpoch) -> bool {
+        self.lag_checked_in.replace(epoch) != Some(epoch)
+    }
+
+    pub(in crate::replica) fn end_lag(&mut self) {
+        (self.lagging_since, self.lag_checked_in) = (None, None);
     }
 
     /// Records whether the fetcher waits for a check, and returns whether it did before.

@@ -26,6 +26,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a tiered follower waits for `__remote_log_metadata`, unless a reassignment is about to remove another replica.
 const COVERAGE_WAIT: Duration = Duration::from_secs(5);
+/// A follower that lags for less than this does not query its leader, however low `delete.retention.ms` is.
+const LAG_MS_MIN: Ms = 10_000;
+/// How often a lagging follower tries to query an unreachable leader.
+const LAG_QUERIES_MAX: usize = 10;
 
 /// Runs the checks of one replica.
 pub(in crate::replica) struct AdmissionCheck<'a> {
@@ -242,30 +246,60 @@ impl<'a> AdmissionCheck<'a> {
     }
 }
 
-/// Warns if a follower resumes after `delete.retention.ms` from a leader that removes tombstones by time alone. To be called before the
-/// fetched `records` are appended.
+/// Warns if a follower has lagged for `delete.retention.ms` behind a leader that removes tombstones by time alone, whether it has stopped
+/// fetching or not. To be called before the fetched `records` are appended.
 pub(in crate::replica) fn warn_of_missed_removals(
+    partition: &Arc<Partition>,
     state: &mut State,
     epoch: LeaderEpoch,
     records: &[u8],
+    leader_high_watermark: Offset,
     now: Ms,
 ) {
-    if !state.admission.take_unreported(epoch) {
+    let is_unreported = state.admission.take_unreported(epoch);
+    let Some(log) = state.log.get() else { return };
+    let (end, retention_ms) = (log.log_end_offset(), log.config().compaction.delete_retention_ms);
+    let is_behind = end < leader_high_watermark && log.config().cleanup.compact;
+    if !(is_unreported || is_behind) || log.log_start_offset() >= end {
         return;
     }
-    let (Some(log), Ok(first)) = (state.log.get(), Batch::first_of(records)) else { return };
-    let (end, retention_ms) = (log.log_end_offset(), log.config().compaction.delete_retention_ms);
+    let Ok(first) = Batch::first_of(records) else { return };
     let is_expired = |at: Ms| now.saturating_sub(at) > retention_ms;
     // The log of an idle partition is old too, but its next batch is recent and follows without a gap.
     let has_lagged = first.header().base_offset() > end || is_expired(first.header().max_timestamp());
-    if log.log_start_offset() < end && has_lagged && log.last_append_time().is_some_and(is_expired) {
-        tracing::warn!(
-            "The replica of {} may miss tombstones and transaction markers from offset {end} on: it has lagged for longer than \
-             delete.retention.ms ({retention_ms}), and its leader runs an earlier release. To fetch the whole log again, reassign the \
-             replica away from this broker and back",
-            log.partition()
-        );
+    let since = state.admission.note_lag(log.last_append_time().filter(|_| has_lagged).unwrap_or(now));
+    let is_due = is_expired(since) && (is_unreported || now.saturating_sub(since) > LAG_MS_MIN);
+    if !is_due || !state.admission.begin_lag_check(epoch) {
+        return;
     }
+    if is_unreported {
+        log_missed_removals(partition, end, retention_ms);
+    } else if let Some(leader) = state.registration().map(|it| it.leader) {
+        let check = warn_if_leader_is_old(Arc::clone(partition), leader, end, retention_ms);
+        partition.shared().tasks.spawn("replica lag check", check);
+    }
+}
+
+/// A follower that began to fetch in the ISR has never queried its leader, so it does not know the leader's release.
+async fn warn_if_leader_is_old(partition: Arc<Partition>, leader: NodeId, end: Offset, retention_ms: Ms) {
+    let queries = [Query { partition: partition.key(), awaited: 0 }];
+    for _ in 0..LAG_QUERIES_MAX {
+        let report = partition.shared().peers.ask(leader, &queries, REQUEST_TIMEOUT).await.pop();
+        match report.and_then(Result::err) {
+            Some(NoReport::Unsupported) => return log_missed_removals(&partition, end, retention_ms),
+            Some(NoReport::Unreachable) => sleep(PAUSE_MAX).await,
+            Some(NoReport::Unavailable) | None => return,
+        }
+    }
+}
+
+fn log_missed_removals(partition: &Partition, end: Offset, retention_ms: Ms) {
+    tracing::warn!(
+        "The replica of {} may miss tombstones and transaction markers from offset {end} on: it has lagged for longer than \
+         delete.retention.ms ({retention_ms}), and its leader runs an earlier release. To fetch the whole log again, reassign the \
+         replica away from this broker and back",
+        partition.name()
+    );
 }
 
 fn has_segments_to_check(state: &State) -> bool {

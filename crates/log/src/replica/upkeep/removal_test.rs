@@ -12,6 +12,7 @@ use crate::metadata::NO_LEADER;
 use crate::replica::ProduceWaitSlot;
 use crate::replica::partition::{Acks, Append, TxnEnd};
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
+use crate::replica::upkeep::admission::warn_of_missed_removals;
 use crate::replica::upkeep::held_logs::GRACE;
 use crate::schema::metadata::PartitionChangeRecord;
 use crate::storage::{CleanupPolicy, Compaction, LogConfig};
@@ -243,6 +244,27 @@ async fn a_replica_that_has_lagged_behind_a_leader_of_an_earlier_release_warns()
             lines.with("t-0 may miss tombstones and transaction markers from offset 2").len(),
             expected
         );
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_keeps_fetching_while_it_lags_behind_an_earlier_release_warns_once() {
+    for (old_releases, lag_ms, expected) in [(vec![], 20_000, 0), (vec![1], 5_000, 0), (vec![1], 20_000, 1)] {
+        let cluster = with_compaction_on(&[]);
+        cluster.write_doomed_records().await;
+        cluster.state.lock().old_releases = old_releases;
+        let lines = Lines::take();
+        let follower = cluster.partition(3);
+        for now in [NOW, NOW + lag_ms, NOW + lag_ms + 1] {
+            let mut batch = BatchBuilder::new(2);
+            batch.append(now, Some(b"filler"), Some(b"value"));
+            warn_of_missed_removals(&follower, &mut follower.lock(), 0, &batch.finish(), 100, now);
+        }
+        drop(follower);
+        sleep(Duration::from_secs(1)).await;
+        let warnings = lines.with("t-0 may miss tombstones and transaction markers from offset 2").len();
+        assert_eq!(warnings, expected);
         cluster.stop().await;
     }
 }
