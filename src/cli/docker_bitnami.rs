@@ -318,17 +318,15 @@ impl Inputs<'_> {
             return Err(CliError::Other("KAFKA_TLS_TYPE must be JKS or PEM".to_owned()));
         }
         let extension = kind.to_lowercase();
-        // Without the image's key store, TLS is configured through ordinary properties.
+        self.add_client_auth(listeners, security);
+        // Without the image's key store, its defaults do not apply, but a variable that restricts the clients still does.
         let Some(keystore) = self.certificate_file(&format!("kafka.keystore.{extension}")) else {
-            return Ok(());
+            return self.add_named_truststore(&kind, security);
         };
         let truststore = non_blank(self.environment, "KAFKA_TLS_TRUSTSTORE_FILE")
             .map(PathBuf::from)
             .or_else(|| self.certificate_file(&format!("kafka.truststore.{extension}")));
-        let password = self
-            .secret("KAFKA_CERTIFICATE_PASSWORD")?
-            .map(|raw| docker_values::password("KAFKA_CERTIFICATE_PASSWORD", &raw))
-            .transpose()?;
+        let password = self.certificate_password()?;
         let mut stores = Props::new();
         let mut set =
             |key: &str, value: Option<String>| stores.extend(value.map(|value| (key.to_owned(), value)));
@@ -347,15 +345,44 @@ impl Inputs<'_> {
         }
         security.client.extend(stores.clone());
         security.server.extend(stores);
-        let client_auth = non_blank(self.environment, "KAFKA_TLS_CLIENT_AUTH").unwrap_or("required");
-        security.server.insert("ssl.client.auth".to_owned(), client_auth.to_owned());
+        security.server.entry("ssl.client.auth".to_owned()).or_insert_with(|| "required".to_owned());
+        Ok(())
+    }
+
+    fn certificate_password(&self) -> Result<Option<String>, CliError> {
+        self.secret("KAFKA_CERTIFICATE_PASSWORD")?
+            .map(|raw| docker_values::password("KAFKA_CERTIFICATE_PASSWORD", &raw))
+            .transpose()
+    }
+
+    /// Applies `KAFKA_TLS_TRUSTSTORE_FILE` unless the properties have a trust store, so that the system's CAs are not trusted instead.
+    fn add_named_truststore(&self, kind: &str, security: &mut Security) -> Result<(), CliError> {
+        let Some(path) = non_blank(self.environment, "KAFKA_TLS_TRUSTSTORE_FILE") else { return Ok(()) };
+        if self.props.contains_key("ssl.truststore.location")
+            || self.props.contains_key("ssl.truststore.certificates")
+        {
+            return Ok(());
+        }
+        security.server.insert("ssl.truststore.type".to_owned(), kind.to_owned());
+        security.server.insert("ssl.truststore.location".to_owned(), path.to_owned());
+        if kind == "JKS"
+            && let Some(password) = self.certificate_password()?
+        {
+            security.server.insert("ssl.truststore.password".to_owned(), password);
+        }
+        Ok(())
+    }
+
+    fn add_client_auth(&self, listeners: &[Listener], security: &mut Security) {
+        if let Some(value) = non_blank(self.environment, "KAFKA_TLS_CLIENT_AUTH") {
+            security.server.insert("ssl.client.auth".to_owned(), value.to_owned());
+        }
         for Listener { name, .. } in listeners {
             if let Some(value) = non_blank(self.environment, &format!("KAFKA_TLS_{name}_CLIENT_AUTH")) {
                 let key = format!("listener.name.{}.ssl.client.auth", name.to_lowercase());
                 security.server.insert(key, value.to_owned());
             }
         }
-        Ok(())
     }
 }
 
@@ -431,6 +458,30 @@ mod tests {
             let users = inputs.security().expect("valid variables").scram_users;
             assert_eq!(users, ["SCRAM-SHA-512=[name=user,password=p]"]);
         }
+    }
+
+    #[test]
+    fn tls_variables_apply_to_a_key_store_from_the_properties() {
+        let explicit = props(&[("listeners", "SSL://:9092"), ("ssl.keystore.location", "/certs/node.jks")]);
+        let server = |variables: &[(&str, &str)]| {
+            let inputs = Inputs { disk: &*Env::os().disk, environment: &props(variables), props: &explicit };
+            inputs.security().expect("valid variables").server
+        };
+        assert_eq!(server(&[]), Props::new());
+        let variables = [
+            ("KAFKA_TLS_CLIENT_AUTH", "requested"),
+            ("KAFKA_TLS_SSL_CLIENT_AUTH", "required"),
+            ("KAFKA_TLS_TRUSTSTORE_FILE", "/certs/ca.jks"),
+            ("KAFKA_CERTIFICATE_PASSWORD", "secret"),
+        ];
+        let expected = props(&[
+            ("ssl.client.auth", "requested"),
+            ("listener.name.ssl.ssl.client.auth", "required"),
+            ("ssl.truststore.type", "JKS"),
+            ("ssl.truststore.location", "/certs/ca.jks"),
+            ("ssl.truststore.password", "secret"),
+        ]);
+        assert_eq!(server(&variables), expected);
     }
 
     #[test]
