@@ -8,6 +8,8 @@ use futures_util::future::join_all;
 use super::memory_log::MemoryLog;
 use super::*;
 use crate::coordinator::group::command::*;
+use crate::coordinator::group::record::GroupRecord;
+use crate::coordinator::group::state::{ClassicMetadata, MemberMetadata};
 use crate::coordinator::group::{Command, GroupConfigs, GroupShard, Reply};
 use crate::coordinator::shard::{LogRecord, Producer};
 use crate::coordinator::txn::command::{AddPartitions, EndTxn, InitProducerId};
@@ -278,6 +280,47 @@ async fn an_append_that_fails_changes_nothing() {
     *log.fail.lock() = Some(AppendError::NotLeader);
     assert_eq!(groups.request(0, commit(4)).await, Err(Refused::NotCoordinator));
     assert_eq!(groups.request(0, commit(5)).await, Err(Refused::NotCoordinator));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_zero_timeout_does_not_block_a_shard_that_cannot_append() {
+    let member = MemberMetadata {
+        id: "m".into(),
+        instance_id: None,
+        client_id: "c".into(),
+        client_host: "/127.0.0.1".into(),
+        rebalance_timeout_ms: 0,
+        session_timeout_ms: 0,
+        subscription: Bytes::new(),
+        assignment: Bytes::new(),
+    };
+    let metadata = ClassicMetadata {
+        protocol_type: Some("consumer".into()),
+        generation: 1,
+        protocol: Some("range".into()),
+        leader: Some("m".into()),
+        state_timestamp: None,
+        members: vec![member],
+    };
+    let record = GroupRecord::Group { group: "g".into(), metadata: Some(metadata) };
+    let (key, value) = record.encode().unwrap();
+    let mut batch = crate::wire::records::BatchBuilder::new(0);
+    batch.append(0, Some(&key), value.as_deref());
+    let log = Arc::new(MemoryLog::new(0));
+    log.append(batch.finish(), Verification::default()).unwrap();
+    *log.fail.lock() = Some(AppendError::NotEnoughReplicas);
+    let groups = groups(Codec::None);
+    elected(&groups, log.clone()).await;
+    let heartbeat = || {
+        let beat = Heartbeat { group: "g".into(), generation: 1, member: "m".into(), instance_id: None };
+        groups.request(0, Command::Heartbeat(beat))
+    };
+
+    tokio::time::sleep(Duration::from_millis(2500)).await;
+    assert_eq!(heartbeat().await, Ok(Reply::Heartbeat(ErrorCode::None)), "the removal is not written");
+    *log.fail.lock() = None;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(heartbeat().await, Ok(Reply::Heartbeat(ErrorCode::UnknownMemberId)));
 }
 
 #[tokio::test(start_paused = true)]

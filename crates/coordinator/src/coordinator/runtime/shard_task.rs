@@ -26,6 +26,8 @@ const STALL: Duration = Duration::from_secs(1);
 const NEWER_REST: Duration = Duration::from_secs(60);
 /// How long deferred records ([`Shard::defers_append`]) wait for the next command. It covers a client's round trip.
 const LINGER: Duration = Duration::from_millis(5);
+/// How long the shard's deadlines wait after the records of one could not be appended.
+const DEADLINE_BACKOFF_MS: Ms = 1000;
 
 /// What was decided and not appended yet.
 struct Decided<S: Shard> {
@@ -98,6 +100,8 @@ pub(super) struct ShardTask<S: Shard> {
     shared: Decided<S>,
     /// When to append `shared`, if all its records are deferred.
     linger_until: Option<Instant>,
+    /// No deadline of the shard is due before this [`Cx::monotonic`] time.
+    backoff_until: Ms,
 }
 
 impl<S: Shard> ShardTask<S> {
@@ -126,6 +130,7 @@ impl<S: Shard> ShardTask<S> {
             replies,
             shared: Decided::nothing(),
             linger_until: None,
+            backoff_until: 0,
         }
     }
 
@@ -243,8 +248,12 @@ impl<S: Shard> ShardTask<S> {
         self.began.elapsed().as_millis() as Ms
     }
 
+    fn next_deadline(&self) -> Option<Ms> {
+        S::next_deadline(&self.soft).map(|at| at.max(self.backoff_until))
+    }
+
     fn wake_at(&self) -> Option<Instant> {
-        let due = S::next_deadline(&self.soft);
+        let due = self.next_deadline();
         let due = due.map(|at| self.began + Duration::from_millis(at.max(0) as u64));
         [due, self.linger_until, self.replies.next_expiry()].into_iter().flatten().min()
     }
@@ -375,12 +384,18 @@ impl<S: Shard> ShardTask<S> {
             return false;
         }
         self.replies.expire();
-        while S::next_deadline(&self.soft).is_some_and(|at| at <= self.monotonic()) {
+        while self.next_deadline().is_some_and(|at| at <= self.monotonic()) {
             let mut out = Output::default();
             self.with_cx(|hard, soft, cx| S::on_deadline(hard, soft, cx, &mut out));
             let asked = out.decided;
+            let (mirrored, written) = (out.records.iter().any(S::is_mirrored), self.written);
             if !self.carry_out(out, Verification::default(), asked) {
                 return false;
+            }
+            if mirrored && self.written == written {
+                // The failed append has rebuilt `soft`, and with it the deadline. A zero timeout is due again at once,
+                // so this loop would never release its thread, which the followers may need to rejoin the ISR.
+                self.backoff_until = self.monotonic() + DEADLINE_BACKOFF_MS;
             }
         }
         true
