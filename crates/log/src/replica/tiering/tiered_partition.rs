@@ -50,9 +50,17 @@ impl<'a> TieredPartition<'a> {
         if let Some(remote) = self.partition.remote().filter(|_| config.is_enabled && !was_turned_off) {
             remote.state.lock().strays.enabled_at = log.log_start_offset();
         }
+        let previous_start = log.log_start_offset();
         match log.set_tiered(config.is_enabled) {
             Ok(()) => {
                 let log_start = log.log_start_offset();
+                if log_start > previous_start {
+                    tracing::warn!(
+                        "Turning off tiered storage raised the log start offset of {} from {previous_start} to {log_start}. Other \
+                         replicas delete their earlier records once this one leads",
+                        self.partition.name()
+                    );
+                }
                 state.commit.clamp_to(log_start..Offset::MAX);
                 state.wake_fetches();
             }
