@@ -805,3 +805,25 @@ fn an_observer_finds_the_leader_after_its_configured_controllers_are_removed() {
         cluster.wait_for(&[7], last).await;
     });
 }
+
+#[test]
+fn the_only_voter_leads_after_a_restart_while_a_removed_controller_still_runs() {
+    simulate(294..296, async |rng| {
+        let mut cluster = Cluster::standalone(rng).await;
+        cluster.join(3, 1).await;
+        let last = cluster.propose(3, 1).await;
+        cluster.wait_for(&[1], last).await;
+        let directory = cluster.machines[&1].directory;
+        cluster.quorum(3).remove_voter(1, directory, Instant::now() + PATIENCE).await.unwrap();
+        cluster.assert_never_leads(&[1]).await;
+        let epoch = cluster.epoch(3);
+
+        cluster.crash(3).await;
+        cluster.quorum(1).suspect(3);
+        cluster.assert_never_leads(&[1]).await;
+        assert_eq!(cluster.epoch(1), epoch);
+        cluster.bootstrap = vec![("host1".to_owned(), PORTS + 1)];
+        cluster.start_dynamic(3).await;
+        assert_eq!(cluster.leader_of(&[3]).await, 3);
+    });
+}

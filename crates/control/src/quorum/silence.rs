@@ -76,6 +76,11 @@ impl Silence {
         (TIMEOUT_FACTOR * self.gaps.lock().1.get()).clamp(lease, TIMEOUT_FACTOR * lease)
     }
 
+    /// True once even the longest election timeout has expired.
+    pub(super) fn exceeds_every_timeout(&self, lease: Duration) -> bool {
+        self.lasts() > TIMEOUT_FACTOR * lease
+    }
+
     /// When it began.
     pub(super) fn began(&self) -> Instant {
         *self.began.lock()

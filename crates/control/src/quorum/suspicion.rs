@@ -25,6 +25,11 @@ impl Quorum {
         if self.leadership.borrow().leader != Some(node) || node == self.config.node_id {
             return;
         }
+        // This controller already asks for pre-votes, and may have been removed without receiving the removal. An election without a
+        // pre-vote would raise its epoch, and a restarted only voter would then take its own log for an old copy.
+        if part.silence.exceeds_every_timeout(part.leader_lease) {
+            return;
+        }
         let quorum = self.clone();
         part.links.tasks.spawn("metadata-quorum-suspicion", async move {
             let Some(part) = quorum.voter() else { return };
