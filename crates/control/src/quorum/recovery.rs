@@ -194,6 +194,16 @@ impl VoterPart {
         let (me, membership, recovery) = (RaftId(self.links.me), self.membership(), &self.links.recovery);
         let others: Vec<RaftId> = membership.voter_ids().filter(|id| *id != me).collect();
         let is_voter = membership.voter_ids().any(|id| id == me);
+        // Start-up reports this only for a voter that replicates to no other controller.
+        let is_only_voter_with_learners =
+            others.is_empty() && is_voter && membership.nodes().nth(1).is_some();
+        if is_only_voter_with_learners && !*self.heard.borrow() && self.repeats.is_due("only voter") {
+            tracing::warn!(
+                "Not standing for election: the metadata log in {} names this controller as the only voter, but may have lost records. \
+                 If there is no other voter, stop this one and run `ottla repair --sole-controller`",
+                self.dir.display()
+            );
+        }
         if others.is_empty() || !is_voter || !recovery.knowledge.lock().lacks_floor() {
             return;
         }
