@@ -65,6 +65,8 @@ struct Promises {
     inherited: Option<Instant>,
     /// The offset of the last change that took a leadership from each broker. It gets no promise until it has applied that.
     replaced_at: BTreeMap<NodeId, Offset>,
+    /// How long a leader that is unregistered is waited for. The controller does not let its lease expire first, as it does before fencing.
+    unregistered_wait: Duration,
 }
 
 impl Promises {
@@ -74,7 +76,8 @@ impl Promises {
         let made =
             self.made.get(&id).filter(|(epoch, _)| registered.is_none_or(|broker| broker.epoch <= *epoch));
         let has_shut_down = registered.is_some_and(|broker| broker.fenced && broker.in_controlled_shutdown);
-        made.map(|(_, until)| *until).max(self.inherited.filter(|_| !has_shut_down))
+        let lease_end = registered.is_none().then(|| Instant::now() + self.unregistered_wait);
+        made.map(|(_, until)| *until).max(self.inherited.filter(|_| !has_shut_down)).max(lease_end)
     }
 }
 
@@ -324,6 +327,11 @@ impl Predecessors {
     /// Acts as if every broker had been given a promise that lasts until `until`.
     pub(super) fn promise_to_all(&self, until: Instant) {
         self.promises.lock().inherited = Some(until);
+    }
+
+    /// Treats a leader that is unregistered as if it had just been given a promise of length `lease`.
+    pub(super) fn set_unregistered_wait(&self, lease: Duration) {
+        self.promises.lock().unregistered_wait = lease;
     }
 
     /// False once neither a promise nor a lease can be left to `id` by which it leads what was taken at `since`.

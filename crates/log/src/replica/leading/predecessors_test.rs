@@ -10,6 +10,7 @@ use crate::env::Tasks;
 use crate::metadata::test_image::{image_of, topic_records};
 use crate::schema::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, RegisterBrokerRecord,
+    UnregisterBrokerRecord,
 };
 use crate::types::TopicId;
 
@@ -146,6 +147,19 @@ async fn nobody_waits_for_who_is_fenced() {
     assert!(view.serves(waits_for));
     view.change(&[elects(1, ME)]);
     assert!(view.serves(view.predecessors.begin()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unregistered_leader_is_waited_for_until_its_lease_expires() {
+    let (mut view, lease) = (led_by_another(&[1]), Duration::from_millis(1500));
+    view.predecessors.set_unregistered_wait(lease);
+    let unregister = UnregisterBrokerRecord { broker_id: 1, broker_epoch: 1 };
+    view.change(&[elects(0, ME), elects(1, ME), unregister.into()]);
+    let waits_for = view.predecessors.begin();
+    sleep(lease - SOON).await;
+    assert!(!view.serves(waits_for), "broker 1 may still hold its lease");
+    sleep(SOON + 2 * LOOK).await;
+    assert!(view.serves(waits_for));
 }
 
 #[tokio::test(start_paused = true)]

@@ -204,6 +204,8 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub fn inherit_promises(&self, timing: ProbeTiming) {
         self.shared.predecessors.promise_to_all(Instant::now() + millis(timing.promise_ms_min));
+        // The interval is a quarter of `broker.lease.ms`.
+        self.shared.predecessors.set_unregistered_wait(timing.interval * 4);
     }
 
     /// Responds to the probe of a registered broker of this cluster.
