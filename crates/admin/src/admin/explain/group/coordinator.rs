@@ -11,7 +11,7 @@ use crate::admin::explain::{Finding, Severity};
 use crate::admin::groups::{self, Group};
 use crate::admin::items::{has_code, only};
 use crate::admin::offsets_topic::{REPLICATION_FACTOR, ReplicationCheck, check_replication};
-use crate::admin::topics::{self, Topic};
+use crate::admin::topics::{self, PartitionState, Topic};
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::schema::api::DescribeGroupsRequest;
@@ -115,13 +115,26 @@ async fn failing(client: &AdminClient, error: &AdminError) -> Finding {
     let mut evidence = vec![format!("Describing the group failed: {why}.")];
     let topic = probe::within(client, QUICK, offsets_topic(client)).await;
     let partitions = topic.map(|it| it.partitions).unwrap_or_default();
+    let step = check_partitions(&partitions, &mut evidence);
+    unavailable(evidence, step)
+}
+
+/// Adds the faults of the offsets topic's partitions to `evidence`, and returns the next step.
+fn check_partitions(partitions: &[PartitionState], evidence: &mut Vec<String>) -> String {
     let offline: Vec<_> = partitions.iter().filter(|it| it.leader.is_none()).map(|it| it.index).collect();
     evidence.extend(offline.iter().map(|index| format!("{CONSUMER_OFFSETS}-{index} has no leader.")));
-    let step = match offline.first() {
-        Some(index) => format!("Run `ottla explain partition {CONSUMER_OFFSETS}-{index}`."),
-        None => format!("No cause was found. Search the brokers' logs for {CONSUMER_OFFSETS}."),
-    };
-    unavailable(evidence, step)
+    if let Some(index) = offline.first() {
+        return format!("Run `ottla explain partition {CONSUMER_OFFSETS}-{index}`.");
+    }
+    let shrunk = partitions.iter().filter(|it| it.isr.len() < it.replicas.len()).count();
+    if shrunk == 0 {
+        return format!("No cause was found. Search the brokers' logs for {CONSUMER_OFFSETS}.");
+    }
+    evidence.push(format!(
+        "Partitions of {CONSUMER_OFFSETS} with replicas outside the ISR: {shrunk} of {}. Group requests fail below min.insync.replicas.",
+        partitions.len()
+    ));
+    format!("Run `ottla explain topic {CONSUMER_OFFSETS}`.")
 }
 
 fn unavailable(evidence: Vec<String>, next_step: String) -> Finding {
@@ -138,4 +151,21 @@ fn not_found(evidence: Vec<String>) -> Finding {
         "Compare the consumers' group.id with `ottla groups list`. An empty group is deleted when its offsets expire \
          (offsets.retention.minutes).",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shrunk_isr_of_the_offsets_topic_is_reported() {
+        let partition = |index, isr| PartitionState { index, leader: Some(1), replicas: vec![1, 2], isr };
+        let mut evidence = Vec::new();
+        let step = check_partitions(&[partition(0, vec![1, 2])], &mut evidence);
+        assert!(step.starts_with("No cause was found") && evidence.is_empty());
+
+        let step = check_partitions(&[partition(0, vec![1, 2]), partition(1, vec![1])], &mut evidence);
+        assert_eq!(step, "Run `ottla explain topic __consumer_offsets`.");
+        assert!(evidence[0].contains("outside the ISR: 1 of 2"), "{evidence:?}");
+    }
 }
