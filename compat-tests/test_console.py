@@ -235,6 +235,8 @@ def test_only_the_previewed_records_are_deleted(console, cluster, name):
     console.click("Delete records")
     assert "Invalid offset" in console.submit("Preview", value=-1)
     assert "ends at offset 10" in console.submit("Preview", value=11)
+    assert "For the date, write 2023-11-14T22:13:24Z" in console.submit("Preview", before="time", value="20231114221324")
+    console.click("Cancel")
     console.submit("Preview", before="time", value="2023-11-14 22:13:24")
     assert console.rows() == [["0", "0", "4", "4"]]
     assert "The confirmation does not match" in console.submit("Delete these records", confirm="other")
@@ -423,6 +425,8 @@ def test_the_previewed_offsets_of_a_stopped_group_are_applied(console, cluster, 
     assert console.rows()[0][:6] == [name, "0", "4", "10", "6", "2 h"]
     console.click("Reset offsets")
     assert "Invalid time" in console.submit("Preview", to="time", value=MARKUP)
+    assert "15 is read as milliseconds" in console.submit("Preview", to="time", value="15")
+    console.click("Cancel")
     console.submit("Preview", to="latest", value="")
     assert console.rows() == [[name, "0", "4", "10", "Skips 6"]] and committed(cluster, "..") == {0: 4}
     fill(cluster, name, [b"after the preview"])
