@@ -424,7 +424,8 @@ def test_the_previewed_offsets_of_a_stopped_group_are_applied(console, cluster, 
     console.click("..")
     assert console.rows()[0][:6] == [name, "0", "4", "10", "6", "2 h"]
     console.click("Reset offsets")
-    assert "Invalid time" in console.submit("Preview", to="time", value=MARKUP)
+    assert "no offset in partition 7" in console.submit("Preview", partitions="0,7")
+    assert "Invalid time" in console.submit("Preview", partitions="", to="time", value=MARKUP)
     assert "15 is read as milliseconds" in console.submit("Preview", to="time", value="15")
     console.click("Cancel")
     console.submit("Preview", to="latest", value="")

@@ -95,12 +95,13 @@ async fn targets(cx: &Context, group: &Group) -> Outcome<BTreeMap<Partition, Res
         .collect::<Result<_, _>>()
         .map_err(|_| invalid("Invalid partitions: use numbers such as 0,1,2"))?;
     let partitions = match cx.text("topic") {
-        "" => Vec::from_iter(
-            partitions_of(cx, group)
-                .await?
-                .into_iter()
-                .filter(|it| indexes.is_empty() || indexes.contains(&it.1)),
-        ),
+        "" => {
+            let all = partitions_of(cx, group).await?;
+            if let Some(index) = indexes.iter().find(|index| all.iter().all(|it| it.1 != **index)) {
+                return Err(invalid(format!("The group has no offset in partition {index} of any topic")));
+            }
+            Vec::from_iter(all.into_iter().filter(|it| indexes.is_empty() || indexes.contains(&it.1)))
+        }
         topic => {
             topics::partitions(&cx.client, topic, &indexes).await.needs("Describe", Resource::Topic(topic))?
         }
