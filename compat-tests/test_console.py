@@ -144,7 +144,8 @@ def test_a_hidden_overview_stops_polling(tab, cluster):
 def test_a_topic_is_created_altered_protected_deleted_and_restored(console, cluster):
     console.open("/topics")
     console.click("Create topic")
-    assert "INVALID_TOPIC_EXCEPTION" in console.submit("Create topic", name=MARKUP, settings="deletion.grace.ms=600000")
+    assert "Set only one" in console.submit("Create topic", name="life", cleanup="compact", settings="cleanup.policy=delete")
+    assert "INVALID_TOPIC_EXCEPTION" in console.submit("Create topic", name=MARKUP, cleanup="", settings="deletion.grace.ms=600000")
     assert console.page.input_value("[name=name]") == MARKUP
     assert "Created." in console.submit("Create topic", name="life", partitions=2, replicas=3)
     assert [(row[0], sorted(row[3].split(", "))) for row in console.rows()] == [(index, ["1", "2", "3"]) for index in "01"]

@@ -100,6 +100,11 @@ pub(super) async fn create(cx: &Context) -> Outcome<Reply> {
     for line in cx.text("settings").lines().filter(|line| !line.trim().is_empty()) {
         let (key, value) =
             line.split_once('=').ok_or_else(|| invalid(format!("Invalid setting {line}: use key=value")))?;
+        if key.trim() == "cleanup.policy" && cx.is_set("cleanup") && value.trim() != cx.text("cleanup") {
+            return Err(invalid(
+                "`cleanup.policy` in the other settings differs from the cleanup policy. Set only one",
+            ));
+        }
         warnings.extend(doubts::setting(key.trim(), value.trim()));
         configs.push((key.trim().to_owned(), units::expand(key.trim(), value.trim()).map_err(invalid)?));
     }
