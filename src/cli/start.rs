@@ -254,6 +254,7 @@ pub(super) fn assemble(
     remote_storage::check_url(&layers)?;
     let mut warnings = warnings(stated);
     warnings.extend(security_warnings);
+    warnings.extend(ignored_deletion_defaults(&config, stated));
     warnings.extend(advertise_own_name(env, &mut config)?);
     let (ensemble, failed_directories) = open_directories(env, &config, bootstrap)?;
     let cluster_id = ensemble.cluster_id().unwrap_or_default().to_owned();
@@ -277,6 +278,16 @@ pub(super) fn assemble(
         config: Arc::new(config),
         layers,
     })
+}
+
+/// Warns of deletion defaults in the file of a node that is only a broker: they do not stop the controller from deleting a topic for good.
+fn ignored_deletion_defaults(config: &BrokerConfig, stated: &Props) -> Vec<String> {
+    let advice = "Set it on every controller, or with `ottla configs set --broker-defaults`.";
+    ["topic.deletion.protection.enable", "topic.deletion.grace.ms"]
+        .into_iter()
+        .filter(|key| !config.is_controller && stated.contains_key(*key))
+        .map(|key| format!("Configuration {key} has no effect without the controller role. {advice}"))
+        .collect()
 }
 
 /// All settings, and those of them that somebody stated.

@@ -238,6 +238,21 @@ fn an_unsecured_node_starts_with_warnings_about_security_settings() {
 }
 
 #[test]
+fn deletion_defaults_cause_warnings_only_without_the_controller_role() {
+    let defaults = "topic.deletion.protection.enable=true\ntopic.deletion.grace.ms=60000";
+    let combined = Machine::new().with_config(defaults).expect("a node").warnings;
+    assert!(combined.is_empty(), "{combined:?}");
+    let broker = format!(
+        "{defaults}\nprocess.roles=broker\nnode.id=4\nlisteners=PLAINTEXT://localhost:9092\n\
+         controller.quorum.voters=1@localhost:9093,2@localhost:9094,3@localhost:9095"
+    );
+    let warnings = Machine::new().with_config(&broker).expect("a node").warnings;
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].contains("topic.deletion.protection.enable has no effect"), "{warnings:?}");
+    assert!(warnings[1].contains("topic.deletion.grace.ms has no effect"), "{warnings:?}");
+}
+
+#[test]
 fn a_listener_on_every_address_is_advertised_by_the_machines_name() {
     let machine = Machine::new();
     let listeners = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
