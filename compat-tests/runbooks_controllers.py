@@ -10,7 +10,7 @@ from rig.broker import CLUSTER_ID, READY, Broker, free_port
 from rig.diagnosis import until_shown
 from rig.faults import METADATA_LOG
 from rig.prometheus import node_get
-from rig.runbook import TOPIC, Runbook, corrupt, reconfigure, segment
+from rig.runbook import TOPIC, Page, Runbook, corrupt, reconfigure, segment
 from rig.wait import until
 
 DISK_LOST, MAJORITY_LOST = "controller-disk-lost", "controller-majority-lost"
@@ -222,7 +222,8 @@ def test_two_quorums(book: Runbook) -> None:
     intact = log.read_bytes()
     corrupt(log)
     survivor.launch()
-    book.until_exited(survivor, "Restore the metadata log")
+    until("the survivor exits", lambda: not survivor.alive(), seconds=90)
+    assert re.search(Page("controller-log-corrupt").log_pattern("Restore the metadata log"), survivor.tail(1)), survivor.tail(3)
     assert not list(log.parent.glob("*.corrupt"))
     log.write_bytes(intact)
     survivor.launch()

@@ -93,6 +93,7 @@ def test_mirror_failed(book: Runbook, new_broker: Callable[[str], Broker]) -> No
     until_failed("RECORDS_MISSED", "restored")
     book.run("--accept-gap", append="--yes")
     target.until_copy_of(source, TOPIC)
+    assert "matches its source" in book.run("verify")
 
     source.run(f"topics delete {TOPIC} --yes")
     source.run(f"topics create {TOPIC}")

@@ -2,6 +2,7 @@
 import json
 import re
 import shutil
+import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -217,6 +218,8 @@ def test_restore_stray_log(book: Runbook) -> None:
     if (old / PARTITION).exists():
         book.move_away(old / PARTITION)
     stray.rename(old / PARTITION)
+    [edit_checkpoints] = re.findall(r"```sh\n(.*?)```", book.page.text, re.DOTALL)
+    subprocess.run(["/bin/sh", "-ec", edit_checkpoints], cwd=old, check=True, timeout=90)
     broker.start()
     book.elect_unclean()
     book.finish()
