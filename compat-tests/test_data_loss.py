@@ -5,12 +5,15 @@ import shutil
 import pytest
 from confluent_kafka import Producer
 
+from rig import wire
 from rig.admin import create_topics
 from rig.diagnosis import command_codes
 from rig.load import check, fill, under_load
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("Kafka keeps appending to a deleted segment")
+
+KAFKA_STORAGE_ERROR = 56
 
 
 def delete(log, what):
@@ -57,6 +60,20 @@ def test_an_only_replica_stops_acknowledging_when_its_files_are_deleted(new_brok
     node.kill()
     node.start()
     until("the partition stays offline", lambda: re.search("ERROR Partition orders-0 is offline .* was durable up to", node.since_start()))
+
+
+def test_a_log_that_has_lost_its_records_reports_no_end_offset(new_broker):
+    node = new_broker("no-end-offset")
+    create_topics(node, "orders")
+    fill(node, "orders", ["first", "second"])
+    node.stop()
+    delete(node.data / "orders-0", "segment")
+    node.start()
+    until("the log is offline", lambda: "was durable up to 2" in node.since_start())
+    with wire.Wire(node) as connection:
+        for timestamp in (-1, -2, 0):
+            assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "orders", timestamp))) == (KAFKA_STORAGE_ERROR, -1)
+    assert "Failed to read a log" not in node.since_start()
 
 
 @pytest.mark.long

@@ -160,7 +160,10 @@ impl PartitionRead {
 
 /// What a fault of the disk is to a client.
 pub(in crate::replica) fn fault_code(fault: StorageError) -> ErrorCode {
-    tracing::error!("Failed to read a log: {fault}");
+    // The fault that took the log offline is logged, and clients retry many times a second.
+    if !matches!(fault, StorageError::Offline { .. }) {
+        tracing::error!("Failed to read a log: {fault}");
+    }
     ErrorCode::KafkaStorageError
 }
 

@@ -335,6 +335,8 @@ impl State {
     /// The offset before which everything may be read.
     pub(in crate::replica) fn readable_end(&mut self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match isolation {
+            // The high watermark of a log that has lost its records is too low.
+            Isolation::ReadUncommitted if self.log().is_offline() => Err(ErrorCode::KafkaStorageError),
             Isolation::ReadUncommitted => Ok(self.commit.high_watermark()),
             Isolation::ReadCommitted => {
                 let high_watermark = self.commit.high_watermark();
