@@ -15,7 +15,10 @@ is on wires of its own that can be cut, and on two disks of its own that can be 
 do those faults by their names. With `all`, every kind of fault comes at least once, also if --kills is lower. The summary has what the
 faults measure, such as the time to replace a killed leader.
 
-    python soak.py --minutes 10 --kills 20 [--against ottla|kafka] [--seed N] [--nodes 3] [--faults kill-leader,kill-all]
+--features adds transactions, a compacted topic and a tiered topic (rig/soak_workloads.py), and checks that the nodes' memory,
+descriptors, threads and files are level (rig/soak_resources.py).
+
+    python soak.py --minutes 10 --kills 20 [--against ottla|kafka] [--seed N] [--nodes 3] [--faults kill-leader,kill-all] [--features]
 """
 import argparse
 import collections
@@ -40,6 +43,7 @@ from rig.cluster import Cluster  # noqa: E402
 from rig.faults import DISK, FAULTS, NETWORK, OF_PROCESSES, TWO_DISKS, possible  # noqa: E402
 from rig.network import Network  # noqa: E402
 from rig.process import DIES_WITH_US  # noqa: E402
+from rig.soak_features import Features  # noqa: E402
 from rig.wait import until  # noqa: E402
 
 TOPIC, PARTITIONS = "soak", 6
@@ -115,7 +119,7 @@ def seen(value):
     if value.startswith("9."):
         return "java", int(value[2:])
     name, n, _ = value.split(":", 2)
-    return name, int(n)
+    return sys.intern(name), int(n)
 
 
 def consume_librdkafka(group, bootstrap, journal, stop):
@@ -202,7 +206,7 @@ class Client:
                                         stdout=self.out, stderr=self.out, stdin=subprocess.DEVNULL)
         self.read = 0
         self.counts = collections.Counter()
-        self.sent, self.seen, self.committed, self.gave_up = {}, set(), {}, []
+        self.sent, self.seen, self.committed, self.gave_up = {}, collections.defaultdict(set), {}, []
 
     def catch_up(self):
         """Reads what came in since the last time."""
@@ -213,8 +217,11 @@ class Client:
             data = f.read()
         data = data[:data.rfind(b"\n") + 1]
         self.read += len(data)
-        for line in data.splitlines():
-            self.take(json.loads(line))
+        # A call for each line would cost several times the parsing, and on a busy machine the journals would outgrow the checker.
+        lines = data.splitlines()
+        for first in range(0, len(lines), 200):
+            for line in json.loads(b"[" + b",".join(lines[first:first + 200]) + b"]"):
+                self.take(line)
         return self
 
     def take(self, line):
@@ -224,8 +231,7 @@ class Client:
             n, partition, offset = rest
             self.sent[n] = (partition, offset)
         elif what == "seen":
-            name, n, *_ = rest
-            self.seen.add((name, n))
+            self.seen[rest[0]].add(rest[1])
         elif what == "committed":
             partition, offset = rest
             self.committed[partition] = max(offset, self.committed.get(partition, 0))
@@ -256,7 +262,7 @@ class JavaProducer(Client):
                                         stdout=self.out, stderr=open(work / f"{name}.out", "wb"), stdin=subprocess.DEVNULL)
         self.read = 0
         self.counts = collections.Counter()
-        self.sent, self.seen, self.committed, self.gave_up = {}, set(), {}, []
+        self.sent, self.seen, self.committed, self.gave_up = {}, collections.defaultdict(set), {}, []
 
     def take(self, line):
         n = int(line["value"].split(".")[1]) if "value" in line else None
@@ -278,7 +284,7 @@ def whole_log(broker):
     tps = [TopicPartition(TOPIC, p, 0) for p in range(PARTITIONS)]
     ends = log_ends(broker, TOPIC, range(PARTITIONS))
     consumer.assign(tps)
-    logs, end = [[] for _ in tps], time.monotonic() + 300
+    logs, end = [[] for _ in tps], time.monotonic() + max(300, sum(ends) / 5000)
     while any(len(log) < n for log, n in zip(logs, ends)):
         assert time.monotonic() < end, "the log cannot be read to its end"
         for message in consumer.consume(5000, 0.5):
@@ -323,24 +329,30 @@ def kill(broker, _topic, _random):
     broker.start()
 
 
-def run(minutes, kills, seed, nodes, faults, work):
+def run(minutes, kills, seed, nodes, faults, work, with_features=False):
     is_all = faults == ["all"]
     needs = {FAULTS[name].needs for name in faults or [] if not is_all}
     disks = 2 if nodes > 1 and (is_all or needs & {DISK, TWO_DISKS}) else 0
     if nodes == 1 or not (is_all or NETWORK in needs):
-        return soak(minutes, kills, seed, nodes, faults, work, disks=disks)
+        return soak(minutes, kills, seed, nodes, faults, work, disks=disks, with_features=with_features)
     network = Network(nodes, seed)
     try:
         with network.clients():
-            return soak(minutes, kills, seed, nodes, None if is_all else faults, work, network, disks)
+            return soak(minutes, kills, seed, nodes, None if is_all else faults, work, network, disks, with_features)
     finally:
         network.end()
 
 
-def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
+def disk_megabytes(minutes):
+    """Either disk of a node can hold the main topic twice: four producers, and 250 bytes for a record in a batch of its own."""
+    per_second = int(os.environ.get("OTTLA_SOAK_PER_SECOND", PER_SECOND))
+    return max(1024, int(2 * 4 * 250 * per_second * minutes * 60) >> 20)
+
+
+def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0, with_features=False):
     random_ = random.Random(seed)
     properties = {"log.segment.bytes": 8 << 20, "log.flush.offset.checkpoint.interval.ms": 5000}
-    broker = Cluster("soak", nodes, properties, network=network, disks=disks) if nodes > 1 else Broker("soak", properties)
+    broker = Cluster("soak", nodes, properties, network=network, disks=disks, megabytes=disk_megabytes(minutes)) if nodes > 1 else Broker("soak", properties)
     names = faults or possible(broker)
     befalls = [(name, FAULTS[name]) for name in names] if nodes > 1 else [("kill", kill)]
     random_.shuffle(befalls) if network else None
@@ -353,6 +365,7 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
     stop_producers, stop_consumers = work / "stop-producers", work / "stop-consumers"
     clients = []
     wrong = []
+    features = Features(broker, TOPIC, work, seed) if with_features else None
     try:
         broker.start()
         create_topics(broker, TOPIC, partitions=PARTITIONS, replicas=min(3, nodes))
@@ -365,6 +378,8 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
         groups = {"group-rdkafka": "consume-librdkafka", "group-python": "consume-kafka-python"}
         members = {g: [Client(work, role, f"{g}@{n}", broker.bootstrap, stop_consumers) for n in range(2)] for g, role in groups.items()}
         clients += [m for ms in members.values() for m in ms]
+        if features:
+            features.start()
 
         def promised(group):
             out = {}
@@ -388,13 +403,21 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
                 until(f"{when}: {p.name} goes on", lambda: p.catch_up().counts["sent"] > marks[p.name] or p.gave_up, PROGRESS_SECONDS, every=0.1)
             for g, ms in members.items():
                 until(f"{when}: {g} goes on", lambda: sum(m.catch_up().counts["committed"] for m in ms) > group_marks[g], PROGRESS_SECONDS, every=0.1)
+            if features:
+                features.until_progress(when, PROGRESS_SECONDS)
+
+        def idle_until(due):
+            while True:
+                if features:
+                    features.sample(began)
+                if time.monotonic() >= due:
+                    return
+                time.sleep(min(0.2, max(0.0, due - time.monotonic())))
 
         progress("at first")
         began = time.monotonic()
         for count in range(1, kills + 1):
-            due = began + minutes * 60 * (count - random_.random() * 0.8) / kills
-            while time.monotonic() < due:
-                time.sleep(min(0.2, max(0.0, due - time.monotonic())))
+            idle_until(began + minutes * 60 * (count - random_.random() * 0.8) / kills)
             name, befall = befalls[count % len(befalls)]
             began_fault = time.monotonic()
             for what, value in (befall(broker, TOPIC, random_) or {}).items():
@@ -408,14 +431,17 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
             acknowledged = sum(p.counts["sent"] for p in producers)
             if network:
                 broker.until_in_sync(TOPIC)
+            if features:
+                features.until_in_sync()
             print(f"  {name} {count}: over in {seconds:.2f} s, all went on after {time.monotonic() - went_on:.2f} s more, {acknowledged} records acknowledged so far", flush=True)
-        while time.monotonic() < began + minutes * 60:
-            time.sleep(0.2)
+        idle_until(began + minutes * 60)
 
         for name in times:
             print(f"  {name}: {times[name]} times, all went on at most {longest[name]:.2f} s after", flush=True)
         for what, values in measured.items():
             print(f"  {what}: median {statistics.median(values):.2f}, maximum {max(values):.2f}, {len(values)} times", flush=True)
+        if features:
+            wrong += features.check_resources(began)
         stop_producers.touch()
         for producer in producers:
             if isinstance(producer, JavaProducer):
@@ -430,14 +456,20 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
         for group, ms in members.items():
             for member in ms:
                 member.end()
-            got = set().union(*(m.seen for m in ms))
-            missed = {record for log in logs for record in log} - got
+            got = {p.name: set().union(*(m.seen[p.name] for m in ms)) for p in producers}
+            missed = {(name, n) for log in logs for name, n in log if n not in got.get(name, ())}
             if missed:
                 wrong.append(f"{group} never saw {len(missed)} records, as {sorted(missed)[:3]}")
-            print(f"  {group}: saw {len(got)} records, {sum(m.counts['committed'] for m in ms)} commits acknowledged", flush=True)
+            print(f"  {group}: saw {sum(map(len, got.values()))} records, {sum(m.counts['committed'] for m in ms)} commits acknowledged", flush=True)
         wrong += check_log(producers, logs)
+        if features:
+            # These producers stop last, because retention would empty the tiered topic during a long check of the main topic.
+            features.stop()
+            wrong += features.check("at the end")
         broker.kill()
         broker.start()
+        if features:
+            wrong += features.check("after the last kill")
         if [len(log) for log in whole_log(broker)] != [len(log) for log in logs]:
             wrong.append("a last kill changed the log")
         code, _ = broker.stop()
@@ -453,6 +485,8 @@ def soak(minutes, kills, seed, nodes, faults, work, network=None, disks=0):
                 client.process.kill()
                 client.process.wait()
         broker.end(keep=bool(wrong))
+        if features:
+            features.end()
     for line in wrong:
         print(f"WRONG: {line}", flush=True)
     if wrong:
@@ -472,6 +506,7 @@ def main():
     parser.add_argument("--nodes", type=int, default=1)
     parser.add_argument("--faults", default=",".join(OF_PROCESSES), help="of a cluster; or all")
     parser.add_argument("--per-second", type=int, default=PER_SECOND, help="records that each producer sends")
+    parser.add_argument("--features", action="store_true", help="add transactions, compaction and tiered storage, and check for leaks")
     parser.add_argument("--role", nargs=5, metavar=("ROLE", "NAME", "BOOTSTRAP", "JOURNAL", "STOP"), help=argparse.SUPPRESS)
     args = parser.parse_args()
     if args.role:
@@ -480,9 +515,11 @@ def main():
         return ROLES[role](name, bootstrap, Journal(journal), pathlib.Path(stop))
     if args.against:
         os.environ["OTTLA_COMPAT_AGAINST"] = args.against
+    if args.features and against() != "ottla":
+        parser.error("--features cannot run against Kafka, which needs a plugin for tiered storage")
     os.environ["OTTLA_SOAK_PER_SECOND"] = str(args.per_second)
     work = places.RUN / f"soak-journals-{os.getpid()}"
-    return 0 if run(args.minutes, args.kills, args.seed, args.nodes, args.faults.split(","), work) else 1
+    return 0 if run(args.minutes, args.kills, args.seed, args.nodes, args.faults.split(","), work, args.features) else 1
 
 
 if __name__ == "__main__":

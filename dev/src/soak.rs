@@ -24,6 +24,9 @@ pub(crate) struct Args {
     /// Repeats the order of faults, and what of them is left to chance
     #[arg(long)]
     seed: Option<u64>,
+    /// Adds transactions, compaction and tiered storage, and checks the nodes for leaks
+    #[arg(long)]
+    features: bool,
     /// Which server
     #[arg(long, default_value = "ottla", value_parser = ["ottla", "kafka"])]
     against: String,
@@ -49,6 +52,9 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     if let Some(faults) = &args.faults {
         soak.args(["--faults", faults]);
+    }
+    if args.features {
+        soak.arg("--features");
     }
     soak.args(["--against", &args.against]).env("OTTLA_BIN", target().join("release/ottla"));
     passes(soak)
