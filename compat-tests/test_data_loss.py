@@ -3,7 +3,7 @@ import re
 import shutil
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import KafkaError, Producer
 
 from rig import wire
 from rig.admin import create_topics
@@ -12,8 +12,6 @@ from rig.load import check, fill, under_load
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("Kafka keeps appending to a deleted segment")
-
-KAFKA_STORAGE_ERROR = 56
 
 
 def delete(log, what):
@@ -72,7 +70,7 @@ def test_a_log_that_has_lost_its_records_reports_no_end_offset(new_broker):
     until("the log is offline", lambda: "was durable up to 2" in node.since_start())
     with wire.Wire(node) as connection:
         for timestamp in (-1, -2, 0):
-            assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "orders", timestamp))) == (KAFKA_STORAGE_ERROR, -1)
+            assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "orders", timestamp))) == (KafkaError.KAFKA_STORAGE_ERROR, -1)
     assert "Failed to read a log" not in node.since_start()
 
 

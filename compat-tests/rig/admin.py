@@ -35,18 +35,23 @@ def answered(ask, seconds=60):
         time.sleep(0.1)
 
 
-def log_ends(broker, topic, partitions):
-    """Where these partitions end. Each attempt has a client of its own: one that was told at first that nobody leads, as just after a start
-    of all nodes, takes that for good, and does not ask again."""
+def watermarks(bootstrap, topic, partitions, isolation="read_committed"):
+    """The start and end offsets of these partitions. Each attempt has a new client: one that found no leader at first, as just after a start
+    of all nodes, does not ask again."""
 
     def ask():
-        consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "log-ends", "log_level": 0})
+        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "log-ends", "isolation.level": isolation, "log_level": 0})
         try:
-            return [consumer.get_watermark_offsets(TopicPartition(topic, p), 30)[1] for p in partitions]
+            return [consumer.get_watermark_offsets(TopicPartition(topic, p), 30) for p in partitions]
         finally:
             consumer.close()
 
     return answered(ask)
+
+
+def log_ends(broker, topic, partitions):
+    """Where these partitions end."""
+    return [end for _, end in watermarks(broker.bootstrap, topic, partitions)]
 
 
 def committed(broker, group, topic=None):

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
-from .admin import answered
+from .admin import watermarks
 from .broker import Broker
 
 CLIENT = {"reconnect.backoff.max.ms": 500, "log_level": 0}
@@ -156,16 +156,8 @@ class Workload(abc.ABC):
         """One line for each write or transaction, to investigate a failure with."""
 
     def watermarks(self) -> list[tuple[int, int]]:
-        """The log start offset and the high watermark of each partition. Each attempt has a new client, as in `admin.log_ends`."""
-
-        def ask() -> list[tuple[int, int]]:
-            consumer = Consumer({**CLIENT, "bootstrap.servers": self.bootstrap, "group.id": "checker", "isolation.level": "read_uncommitted"})
-            try:
-                return [consumer.get_watermark_offsets(TopicPartition(self.topic, partition), 30) for partition in range(self.partitions)]
-            finally:
-                consumer.close()
-
-        return list(answered(ask))
+        """The log start offset and the high watermark of each partition."""
+        return list(watermarks(self.bootstrap, self.topic, range(self.partitions), "read_uncommitted"))
 
     def read(self) -> list[Record]:
         """Reads the committed records up to the high watermarks, so a hanging transaction fails the read."""

@@ -22,7 +22,6 @@ use crate::schema::api::alter_replica_log_dirs_request::{AlterReplicaLogDir, Alt
 use crate::schema::api::fetch_request::{FetchPartition, FetchTopic};
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{AlterReplicaLogDirsRequest, DeleteTopicsRequest, FetchRequest, ProduceRequest};
-use crate::telemetry::lines::Lines;
 use crate::tiered::METADATA_TOPIC;
 use crate::types::{ErrorCode, Offset};
 use crate::wire::records::BatchBuilder;
@@ -601,11 +600,10 @@ fn disabling_tiering_deletes_the_remote_segments() {
         rig.create_offloaded(&BROKERS).await;
         assert_eq!(rig.alter(&["remote.storage.enable=false"]).await, Err(ErrorCode::InvalidConfig));
         rig.assert_log(0..10).await;
-        let lines = Lines::take();
         rig.alter(&["remote.storage.enable=false", "remote.log.delete.on.disable=true"]).await.unwrap();
         rig.until_store_has(&[]).await;
         rig.assert_log(9..10).await;
-        assert!(!lines.with("from 0 to 9. Other replicas delete").is_empty());
+        assert!(!rig.lines.with("from 0 to 9. Other replicas delete").is_empty());
         rig.alter(&["remote.storage.enable=true"]).await.unwrap();
         rig.produce(3).await;
         rig.until_local_start(&BROKERS, 12).await;
