@@ -169,9 +169,9 @@ def api_versions(correlation):
     return header(API_VERSIONS, 0, correlation)
 
 
-def list_offsets(correlation, topic, timestamp=-1):
+def list_offsets(correlation, topic, timestamp=-1, replica=-1):
     """ListOffsets v1, of the first partition."""
-    return header(LIST_OFFSETS, 1, correlation) + struct.pack(">ii", -1, 1) + string(topic) + struct.pack(">iiq", 1, 0, timestamp)
+    return header(LIST_OFFSETS, 1, correlation) + struct.pack(">ii", replica, 1) + string(topic) + struct.pack(">iiq", 1, 0, timestamp)
 
 
 def list_offsets_answer(body):

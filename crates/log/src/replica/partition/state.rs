@@ -213,13 +213,19 @@ impl State {
         self.log.get().map_or((0, 0), |log| (log.log_start_offset(), log.log_end_offset()))
     }
 
+    /// The log end offset for a response. That of an offline log can be too low, which the receiver would take for a truncation.
+    pub(in crate::replica) fn reported_log_end(&mut self) -> Result<Offset, ErrorCode> {
+        let log = self.log();
+        if log.is_offline() { Err(ErrorCode::KafkaStorageError) } else { Ok(log.log_end_offset()) }
+    }
+
     /// [`Partition::end_of_epoch`](super::Partition::end_of_epoch) where this broker leads in epoch `current`.
     pub(in crate::replica) fn end_of_epoch(
         &mut self,
         epoch: LeaderEpoch,
         current: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-        let end = self.log().log_end_offset();
+        let end = self.reported_log_end()?;
         if current == epoch {
             // The log learns of an epoch with its first batch.
             return Ok(Some((epoch, end)));

@@ -47,7 +47,7 @@ impl OffsetAsker {
     ) -> Result<Offset, ErrorCode> {
         match self {
             OffsetAsker::Consumer => state.readable_end(isolation),
-            OffsetAsker::Follower | OffsetAsker::Debugger => Ok(state.log().log_end_offset()),
+            OffsetAsker::Follower | OffsetAsker::Debugger => state.reported_log_end(),
         }
     }
 
