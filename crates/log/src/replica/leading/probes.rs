@@ -28,6 +28,7 @@ pub const METADATA_WAIT: Duration = Duration::from_millis(500);
 /// How often brokers probe, and for how long they promise.
 #[derive(Clone, Copy, Debug)]
 pub struct ProbeTiming {
+    lease: Duration,
     pub(super) interval: Duration,
     /// Expires before the controller can fence a broker that has gone silent, so it does not delay a failover.
     promise_ms_min: Ms,
@@ -38,6 +39,7 @@ impl From<&BrokerConfig> for ProbeTiming {
     fn from(config: &BrokerConfig) -> ProbeTiming {
         let lease_ms = config.broker_lease_ms.min(config.broker_session_timeout_ms).max(4);
         ProbeTiming {
+            lease: millis(lease_ms),
             interval: millis(lease_ms / 4),
             promise_ms_min: lease_ms / 4 * 3,
             promise_ms_max: config.broker_session_timeout_ms.max(lease_ms),
@@ -204,8 +206,7 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub fn inherit_promises(&self, timing: ProbeTiming) {
         self.shared.predecessors.promise_to_all(Instant::now() + millis(timing.promise_ms_min));
-        // The interval is a quarter of `broker.lease.ms`.
-        self.shared.predecessors.set_unregistered_wait(timing.interval * 4);
+        self.shared.predecessors.set_unregistered_wait(timing.lease);
     }
 
     /// Responds to the probe of a registered broker of this cluster.
