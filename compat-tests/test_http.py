@@ -58,6 +58,18 @@ def test_an_invalid_address_stops_the_start_and_names_the_setting(new_broker):
     assert one.process.wait(60) == 1 and "http.listener: use HOST:PORT" in one.since_start()
 
 
+@pytest.mark.parametrize("setting, part", [
+    ({"http.listener": "http://localhost"}, "http.listener"),
+    ({"authorizer.class.name": "com.example.Authorizer"}, "the authorizer"),
+    ({"audit.log.path": "/dev/null/audit.log"}, "the audit log"),
+])
+def test_an_invalid_setting_is_not_reported_as_a_failed_bind(new_broker, setting, part):
+    one = new_broker("bad-setting", setting, start=False)
+    one.launch()
+    assert one.process.wait(60) == 1
+    assert f"ottla: invalid configuration of {part}: " in one.since_start()
+
+
 def test_a_broker_that_waits_for_its_controller_is_live_but_not_ready(new_broker):
     one = new_broker("waiting", start=False)
     one.in_cluster = True

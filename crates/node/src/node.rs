@@ -102,8 +102,8 @@ const REFUSALS_PER_SECOND: u32 = 5;
 /// Why a node does not start. One line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// A listener's socket.
-    #[error("cannot listen on {endpoint}: {source}")]
+    /// A listener cannot be bound, or its settings are invalid.
+    #[error("{} {endpoint}: {source}", listener_failure(.source))]
     Listen {
         /// What was to be bound.
         endpoint: String,
@@ -128,6 +128,12 @@ pub enum NodeError {
     /// The node died meanwhile.
     #[error("the node was stopped while it started")]
     Stopped,
+}
+
+/// Tells an invalid setting from a failed bind. They share a variant, because a new one would break programs that match on the error.
+fn listener_failure(source: &io::Error) -> &'static str {
+    let is_setting = source.kind() == io::ErrorKind::InvalidInput && source.raw_os_error().is_none();
+    if is_setting { "invalid configuration of" } else { "cannot listen on" }
 }
 
 /// A running node.

@@ -48,10 +48,9 @@ pub(super) async fn start(env: &Env, setup: &Setup, publisher: &Publisher) -> Re
         load_listeners(&mut builder).await?;
 
     let Builder { layers, tls, credentials, .. } = builder;
-    let every_listener = || config.listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let audit = AuditLog::from_config(env, &layers).map_err(|e| invalid(&every_listener(), &e))?;
+    let audit = AuditLog::from_config(env, &layers).map_err(|e| invalid("the audit log", &e))?;
     let authorizer =
-        Authorizer::from_config(&layers, audit.clone()).map_err(|e| invalid(&every_listener(), &e))?;
+        Authorizer::from_config(&layers, audit.clone()).map_err(|e| invalid("the authorizer", &e))?;
     let (quotas, token_key) = (ClientQuotas::new(env, &layers), TokenKey::from_config(&layers));
     let disk = Some(Arc::clone(&env.disk));
     let security = Arc::new(NodeSecurity {
