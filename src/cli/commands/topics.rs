@@ -88,10 +88,10 @@ struct CreateArgs {
     /// The topics
     #[arg(required = true)]
     topics: Vec<String>,
-    /// The number of partitions [default: the broker's num.partitions]
+    /// The number of partitions [default: the controller's num.partitions]
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// The number of replicas [default: the broker's default.replication.factor]
+    /// The number of replicas [default: the controller's default.replication.factor]
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// The brokers of each partition, as in 1:2,2:3

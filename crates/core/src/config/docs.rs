@@ -14,8 +14,8 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the tables in crates/core/src/config by `cargo dev regen`. Do not edit. -->
 
-ottla reads Kafka's `server.properties`. Names, defaults, bounds and precedence are those of Apache Kafka 4.4. The first of these sources
-that has a value wins:
+ottla reads Kafka's `server.properties`. Names, defaults, bounds and precedence are those of Apache Kafka 4.4, except that some defaults
+follow the [memory limit](memory.md). The first of these sources that has a value wins:
 
 1. the topic's or group's own setting,
 2. the broker's dynamic setting,
@@ -40,7 +40,8 @@ Kafka does not have `acks.all.durability`, `log.journal.*` and `log.tail.bytes` 
 `mirror.*` ([mirroring](mirroring.md)), `memory.limit.bytes` ([memory](memory.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 *Update* is Kafka's dynamic update mode: `read-only` needs a restart, and `per-broker` and `cluster-wide` settings can be changed with
-`kafka-configs.sh`.
+`kafka-configs.sh`. A dynamic `ssl.*` setting needs a listener prefix. As in Kafka, `leader.replication.throttled.rate`,
+`follower.replication.throttled.rate` and `replica.alter.log.dirs.io.max.bytes.per.second` are only dynamic.
 ";
 
 /// The whole page.

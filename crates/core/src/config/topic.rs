@@ -79,7 +79,7 @@ properties! {
     "min.cleanable.dirty.ratio", Double, Is("0.5"), Fraction(0.0, 1.0), ClusterWide;
     /// Minimum time that a record stays uncompacted.
     "min.compaction.lag.ms", Long, Is("0"), AtLeast(0), ClusterWide;
-    /// Minimum ISR size for acks=all writes.
+    /// Minimum ISR size for acks=all writes, capped at the replication factor.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Whether segment files are preallocated.
     "preallocate", Boolean, Is("false"), Any, ClusterWide;

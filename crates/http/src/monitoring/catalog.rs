@@ -133,7 +133,7 @@ metrics! {
         /// Records of `_schemas` that this broker has read and does not serve. Its log gives the causes.
         REGISTRY_SKIPPED_RECORDS: Gauge "ottla_schema_registry_skipped_records" [];
     }
-    "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers." {
+    "Replicas" "As in Kafka, the `kafka_cluster_partition_` series are 0 on followers. `min.insync.replicas` is capped at the replication factor." {
         /// Partitions that this broker leads.
         LEADER_COUNT: Gauge "kafka_server_replicamanager_leadercount" [];
         /// Replicas on this broker.
@@ -213,7 +213,7 @@ metrics! {
         /// Logs that keep expired tombstones or transaction markers until other replicas have compacted them.
         CLEANER_HELD_PARTITIONS: Gauge "ottla_log_cleaner_held_partitions" [];
     }
-    "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`. Quantiles and idle fractions cover the last one to two minutes." {
+    "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`; `Fetch` is the sum of those two. Quantiles and idle fractions cover the last one to two minutes, or more if scrapes are rarer." {
         /// Completed requests.
         REQUESTS: Counter "kafka_network_requestmetrics_requests_total" [request, version];
         /// Error codes in responses, including NONE.
@@ -400,7 +400,7 @@ metrics! {
         TOPIC_OLDEST_OFFSET: Gauge "kafka_topic_partition_oldest_offset" [topic, partition];
         /// The committed offset, or -1.
         GROUP_OFFSET: Gauge "kafka_consumergroup_current_offset" [consumergroup, topic, partition];
-        /// The high watermark minus the committed offset, or -1 without a commit.
+        /// The high watermark minus the greater of the committed offset and the log start offset, or -1 without a commit.
         GROUP_LAG: Gauge "kafka_consumergroup_lag" [consumergroup, topic, partition];
         /// The sum of the committed offsets.
         GROUP_OFFSET_SUM: Untyped "kafka_consumergroup_current_offset_sum" [consumergroup, topic];

@@ -51,7 +51,7 @@ properties! {
     /// Largest buffer that the group coordinator keeps for its next write.
     "group.coordinator.cached.buffer.max.bytes", Int, Is("1048588"), AtLeast(524_288), ClusterWide,
         ignored: "buffers are sized to their contents";
-    /// Enabled group protocols.
+    /// Enabled group protocols. `classic` is required, and `share` has no effect.
     "group.coordinator.rebalance.protocols", List, Is("classic,consumer,streams"),
         Members(&["consumer", "classic", "share", "streams"]), ReadOnly;
     /// Threads of the group coordinator.

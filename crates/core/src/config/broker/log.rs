@@ -48,10 +48,9 @@ properties! {
     "log.flush.interval.messages", Long, Is("9223372036854775807"), AtLeast(1), ClusterWide;
     /// Syncs a log when its oldest unsynced record reaches this age.
     "log.flush.interval.ms", Long, Null, Any, ClusterWide;
-    /// Maximum interval between recovery point checkpoints. A directory with up to 1000 logs is checkpointed every
-    /// second.
+    /// Age at which an unsynced log is synced, and maximum interval between full recovery point checkpoints.
     "log.flush.offset.checkpoint.interval.ms", Int, Is("60000"), AtLeast(0), ReadOnly;
-    /// How often the broker checks for logs to sync by age.
+    /// Used as `log.flush.interval.ms` if that is not set.
     "log.flush.scheduler.interval.ms", Long, Is("9223372036854775807"), Any, ReadOnly;
     /// How often log start offsets are checkpointed.
     "log.flush.start.offset.checkpoint.interval.ms", Int, Is("60000"), AtLeast(0), ReadOnly,

@@ -19,15 +19,15 @@ properties! {
     /// Listeners that open before the authorizer is ready.
     "early.start.listeners", List, Null, Any, ReadOnly,
         ignored: "controller listeners open first, and the others when the node is ready";
-    /// Maximum size of a Fetch response, whatever the client requests.
+    /// Maximum bytes of records in a Fetch response, whatever the client requests. A larger first batch is still returned.
     "fetch.max.bytes", Int, Is("57671680"), AtLeast(1024), ReadOnly;
     /// Listener for traffic between brokers.
     "inter.broker.listener.name", String, Null, Any, ReadOnly;
-    /// Security protocol of each listener name.
+    /// Security protocol of each listener name. Unlike in Kafka, a change needs a restart.
     "listener.security.protocol.map", String,
         Is("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any,
         PerBroker;
-    /// Addresses to listen on, as `NAME://host:port`.
+    /// Addresses to listen on, as `NAME://host:port`. Unlike in Kafka, a change needs a restart.
     "listeners", List, Is("PLAINTEXT://:9092"), NonEmpty, PerBroker;
     /// Maximum new connections in a second; further ones are delayed. Can be set per listener, as
     /// `listener.name.external.max.connection.creation.rate`.

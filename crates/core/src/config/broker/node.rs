@@ -38,7 +38,7 @@ properties! {
     "cordoned.log.dirs", List, Is(""), Any, PerBroker;
     /// Class that may reject topic creation.
     "create.topic.policy.class.name", Class, Null, Any, ReadOnly, ignored: PLUGIN;
-    /// Replication factor of topics that are created without one.
+    /// Replication factor of topics that are created without one. CreateTopics uses the active controller's value.
     "default.replication.factor", Int, Is("1"), Any, ReadOnly;
     /// Whether topics can be deleted.
     "delete.topic.enable", Boolean, Is("true"), Any, ReadOnly;
@@ -60,7 +60,7 @@ properties! {
     "num.network.threads", Int, Is("3"), AtLeast(1), ClusterWide, ignored: THREADS;
     /// Partition count of topics that are created without one.
     "num.partitions", Int, Is("1"), AtLeast(1), ReadOnly;
-    /// Logs per directory that are opened or closed concurrently.
+    /// Logs per directory that are recovered concurrently after an unclean shutdown.
     "num.recovery.threads.per.data.dir", Int, Is("2"), AtLeast(1), ClusterWide;
     /// The node's roles: `broker`, `controller`, or both.
     "process.roles", List, Required, MembersNonEmpty(&["broker", "controller"]), ReadOnly;

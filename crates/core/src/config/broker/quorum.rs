@@ -37,7 +37,8 @@ properties! {
     /// Maximum bytes of a snapshot in one message between controllers.
     "controller.quorum.fetch.snapshot.max.bytes", Int, Is("1048576"), AtLeast(1), ReadOnly,
         ignored: CONTROLLERS;
-    /// Maximum time without contact from the quorum leader before a controller starts an election.
+    /// A controller starts an election after half of this time without contact from the quorum leader, or up to 1.5 times it if the
+    /// leader's requests have been late.
     "controller.quorum.fetch.timeout.ms", Int, Is("2000"), AtLeast(0), ReadOnly;
     /// How long a controller waits for another's response.
     "controller.quorum.request.timeout.ms", Int, Is("2000"), AtLeast(0), ReadOnly,
@@ -69,7 +70,8 @@ properties! {
     /// How often an idle controller writes a record that says nothing.
     "metadata.max.idle.interval.ms", Int, Is("500"), AtLeast(0), ReadOnly,
         ignored: "an idle controller writes no records";
-    /// With 0, a controller keeps no metadata log behind its newest snapshot. With any other value it keeps 10,000 entries.
+    /// A controller keeps 10,000 entries of the metadata log behind its newest snapshot. It keeps none if this is 0, or if it is the
+    /// only static voter.
     "metadata.max.retention.bytes", Long, Is("104857600"), Any, ReadOnly;
     /// How long metadata log and snapshots are kept.
     "metadata.max.retention.ms", Long, Is("604800000"), Any, ReadOnly, ignored: SNAPSHOTS;

@@ -17,7 +17,8 @@ properties! {
     "fetch.purgatory.purge.interval.requests", Int, Is("1000"), Any, ReadOnly, ignored: PURGATORY;
     /// How often the controller checks the leader balance.
     "leader.imbalance.check.interval.seconds", Long, Is("300"), AtLeast(1), ReadOnly;
-    /// Minimum ISR size for acks=all writes.
+    /// Minimum ISR size for acks=all writes, capped at the replication factor. With eligible leader replicas, the file's value
+    /// counts only at the cluster's first start.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
     /// How often a mirror reads the topics, topic settings and ACLs of its source.
     "mirror.metadata.refresh.interval.ms", Int, Is("5000"), AtLeast(100), ReadOnly;
@@ -28,7 +29,7 @@ properties! {
     "num.replica.fetchers", Int, Is("1"), AtLeast(1), ClusterWide;
     /// How many finished produces may pile up before they are cleared away.
     "producer.purgatory.purge.interval.requests", Int, Is("1000"), Any, ReadOnly, ignored: PURGATORY;
-    /// How long a follower backs off after a failed fetch.
+    /// Maximum backoff of a follower after failed fetches.
     "replica.fetch.backoff.ms", Int, Is("1000"), AtLeast(0), ReadOnly;
     /// Maximum bytes per partition in a follower's fetch.
     "replica.fetch.max.bytes", Int, Is("1048576"), AtLeast(0), ReadOnly;
@@ -41,7 +42,7 @@ properties! {
     "replica.fetch.wait.max.ms", Int, Is("500"), Any, ReadOnly;
     /// How often high watermarks are checkpointed.
     "replica.high.watermark.checkpoint.interval.ms", Long, Is("5000"), Any, ReadOnly;
-    /// How long a follower may lag before it leaves the ISR.
+    /// How long a follower may lag before it leaves the ISR. An unreachable follower leaves within 15 s.
     "replica.lag.time.max.ms", Long, Is("30000"), Any, ReadOnly;
     /// Set to `org.apache.kafka.common.replica.RackAwareReplicaSelector` to let consumers read from a follower in their
     /// rack.
