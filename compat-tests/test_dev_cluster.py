@@ -28,6 +28,15 @@ def test_the_command_fails_when_its_nodes_fail(tmp_path):
     assert done.returncode == 1 and "No node is running" in done.stderr, done
 
 
+def test_the_command_fails_when_one_node_has_an_invalid_security_setting(tmp_path):
+    port = free_port(6)
+    assert dev_cluster(tmp_path, port, "--prepare", *NO_HTTP).returncode == 0
+    with (tmp_path / "node-1.properties").open("a") as config:
+        config.write("authorizer.class.name=com.example.Authorizer\n")
+    done = dev_cluster(tmp_path, port)
+    assert done.returncode == 1 and "Node 1 has an invalid configuration of the authorizer" in done.stderr, done
+
+
 @pytest.mark.parametrize("relocate", [shutil.copytree, shutil.move])
 def test_a_copied_or_moved_cluster_does_not_use_the_original_directory(tmp_path, relocate):
     original, other, link, port = tmp_path / "original", tmp_path / "other", tmp_path / "link", free_port(9)

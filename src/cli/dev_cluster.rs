@@ -37,8 +37,11 @@ const CONTROLLERS_MAX: u16 = 5;
 const VOTERS: &str = "controller.quorum.voters";
 /// The HTTP port of the first node.
 const HTTP_PORT: u16 = 9404;
-/// The start of the last line of a node that cannot bind a port.
-const BIND_FAILURE: &str = "ottla: cannot listen on ";
+/// The start of the last line of a node that cannot bind a port or set up a listener, each with its words in this command's error.
+const START_FAILURES: [(&str, &str); 2] = [
+    ("ottla: cannot listen on ", "cannot listen on"),
+    ("ottla: invalid configuration of ", "has an invalid configuration of"),
+];
 /// Lines of the nodes that wait to be printed.
 const LINES_MAX: usize = 256;
 
@@ -331,7 +334,7 @@ async fn supervise(
     drop(lines);
     let (mut serving, mut addresses) = (0, Vec::new());
     let mut is_stopping = false;
-    let mut bind_failure: Option<String> = None;
+    let mut start_failure: Option<String> = None;
     loop {
         tokio::select! {
             biased;
@@ -347,8 +350,9 @@ async fn supervise(
             line = printed.recv() => {
                 let Some((id, line)) = line else { break };
                 say(&format!("[{id}] {line}"));
-                if let Some(cause) = line.strip_prefix(BIND_FAILURE).filter(|_| bind_failure.is_none()) {
-                    bind_failure = Some(format!("Node {id} cannot listen on {cause}"));
+                let failure = START_FAILURES.iter().find_map(|(start, words)| Some((words, line.strip_prefix(start)?)));
+                if let Some((words, cause)) = failure.filter(|_| start_failure.is_none()) {
+                    start_failure = Some(format!("Node {id} {words} {cause}"));
                     // The cluster would never be complete.
                     stops.send_replace(());
                 }
@@ -369,7 +373,7 @@ async fn supervise(
             }
         }
     }
-    if let Some(why) = bind_failure {
+    if let Some(why) = start_failure {
         return Err(CliError::Other(why));
     }
     if has_failed.load(Ordering::Relaxed) && !is_stopping {
