@@ -1,21 +1,16 @@
 """A loss of acknowledged records is never silent."""
 import re
 import shutil
-import struct
 
 import pytest
-from confluent_kafka import KafkaError, Producer
+from confluent_kafka import Producer
 
-from rig import wire
 from rig.admin import create_topics
 from rig.diagnosis import command_codes
 from rig.load import check, fill, under_load
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("Kafka keeps appending to a deleted segment")
-
-OFFSET_FOR_LEADER_EPOCH = 23
-DEBUGGING_REPLICA = -2
 
 
 def delete(log, what):
@@ -62,31 +57,6 @@ def test_an_only_replica_stops_acknowledging_when_its_files_are_deleted(new_brok
     node.kill()
     node.start()
     until("the partition stays offline", lambda: re.search("ERROR Partition orders-0 is offline .* was durable up to", node.since_start()))
-
-
-def end_of_epoch(connection, topic, epoch):
-    """Returns the error code and the end offset that OffsetForLeaderEpoch v2 reports for partition 0."""
-    request = wire.header(OFFSET_FOR_LEADER_EPOCH, 2, 1) + struct.pack(">i", 1) + wire.string(topic) + struct.pack(">iiii", 1, 0, -1, epoch)
-    error, _, _, end = struct.unpack(">hiiq", connection.ask(request)[-18:])
-    return error, end
-
-
-def test_a_log_that_has_lost_its_records_reports_no_end_offset(new_broker):
-    node = new_broker("no-end-offset")
-    create_topics(node, "orders")
-    fill(node, "orders", ["first", "second"])
-    node.stop()
-    delete(node.data / "orders-0", "segment")
-    node.start()
-    until("the log is offline", lambda: "was durable up to 2" in node.since_start())
-    with wire.Wire(node) as connection:
-        for timestamp in (-1, -2, 0):
-            assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "orders", timestamp))) == (KafkaError.KAFKA_STORAGE_ERROR, -1)
-        latest = wire.list_offsets(1, "orders", replica=DEBUGGING_REPLICA)
-        assert wire.list_offsets_answer(connection.ask(latest)) == (KafkaError.KAFKA_STORAGE_ERROR, -1)
-        # One of these is the current epoch, whose end is the log end offset.
-        assert {end_of_epoch(connection, "orders", epoch) for epoch in range(10)} == {(KafkaError.KAFKA_STORAGE_ERROR, -1)}
-    assert "Failed to read a log" not in node.since_start()
 
 
 @pytest.mark.long

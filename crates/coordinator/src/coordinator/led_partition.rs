@@ -111,6 +111,10 @@ impl PartitionLog for LedPartition {
         self.partition.log_offsets().1
     }
 
+    fn is_offline(&self) -> bool {
+        self.partition.is_log_offline()
+    }
+
     fn is_certain(&self) -> bool {
         self.partition.leader_epoch() == Some(self.epoch) && self.partition.has_lease()
     }

@@ -77,6 +77,10 @@ pub async fn load<S: Shard>(
     let end = log.end_offset();
     let mut loaded = Loaded { end, ..Loaded::default() };
     let mut at = log.start_offset();
+    // A log that has lost its segments looks empty. Loading it would report that no group has committed an offset.
+    if at >= end && log.is_offline() {
+        return Err(ReadError::Storage("the log is offline".to_owned()).into());
+    }
     while at < end {
         let chunk = log.read(at, chunk_bytes).await?;
         let before = at;

@@ -60,6 +60,11 @@ pub trait PartitionLog: Send + Sync {
     fn start_offset(&self) -> Offset;
     /// Offset after the last record.
     fn end_offset(&self) -> Offset;
+    /// True if a fault has taken the log out of use. Its end offset can then be too low.
+    #[doc(hidden)]
+    fn is_offline(&self) -> bool {
+        false
+    }
     /// False while another broker may lead the partition without this one having heard of it: what it knows may be old.
     fn is_certain(&self) -> bool {
         true

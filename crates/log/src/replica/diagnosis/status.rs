@@ -38,9 +38,12 @@ impl<'a> ReplicaMetrics<'a> {
         ReplicaMetrics { partition }
     }
 
-    /// Returns `None` if the replica is gone or its lock is stuck. Does not read the disk.
+    /// Returns `None` if the replica is gone, its lock is stuck, or its log is offline and may have lost its offsets. Does not read the disk.
     pub(in crate::replica) fn status(&self) -> Option<ReplicaStatus> {
-        let state = self.partition.lock_unless_stalled()?;
+        let mut state = self.partition.lock_unless_stalled()?;
+        if state.is_log_damaged() {
+            return None;
+        }
         let log = state.log.get()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
         let replicas = state.registration().map_or(0, |it| it.replicas.len().saturating_sub(it.adding.len()));

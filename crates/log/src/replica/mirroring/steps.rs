@@ -91,6 +91,7 @@ impl<'a> MirrorSteps<'a> {
         self.partition.advance(state, &rules);
         let (log_end, synced) = (state.log().log_end_offset(), state.log().synced_end_offset());
         let Role::Leader(leader) = state.role() else { return Err(MirrorLogError::NotLeader) };
+        state.check_log_online().map_err(|_| MirrorLogError::Unavailable("the log is offline".to_owned()))?;
         if leader.check_before_append(&rules).is_err() {
             return Err(MirrorLogError::Unavailable(
                 "the ISR is smaller than min.insync.replicas".to_owned(),

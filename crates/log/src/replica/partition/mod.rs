@@ -157,6 +157,12 @@ impl Partition {
         Ok(self.lock_for_request()?.log_offsets())
     }
 
+    /// True if the log is offline, in which case [`Partition::log_offsets`] can be too low. Waits for as long as the disk hangs.
+    #[doc(hidden)]
+    pub fn is_log_offline(&self) -> bool {
+        self.lock().check_log_online().is_err()
+    }
+
     /// The high watermark.
     pub fn high_watermark(&self) -> Offset {
         self.lock().commit.high_watermark()

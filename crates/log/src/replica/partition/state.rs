@@ -213,10 +213,10 @@ impl State {
         self.log.get().map_or((0, 0), |log| (log.log_start_offset(), log.log_end_offset()))
     }
 
-    /// The log end offset for a response. That of an offline log can be too low, which the receiver would take for a truncation.
-    pub(in crate::replica) fn reported_log_end(&mut self) -> Result<Offset, ErrorCode> {
-        let log = self.log();
-        if log.is_offline() { Err(ErrorCode::KafkaStorageError) } else { Ok(log.log_end_offset()) }
+    /// Fails if the log is offline. Its end offset and high watermark can then be too low, so it would pass for an empty or truncated log.
+    pub(in crate::replica) fn check_log_online(&self) -> Result<(), ErrorCode> {
+        let is_offline = self.log.get().is_some_and(|log| log.is_offline());
+        if is_offline { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
     }
 
     /// [`Partition::end_of_epoch`](super::Partition::end_of_epoch) where this broker leads in epoch `current`.
@@ -225,7 +225,8 @@ impl State {
         epoch: LeaderEpoch,
         current: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-        let end = self.reported_log_end()?;
+        self.check_log_online()?;
+        let end = self.log().log_end_offset();
         if current == epoch {
             // The log learns of an epoch with its first batch.
             return Ok(Some((epoch, end)));
@@ -341,9 +342,7 @@ impl State {
     /// The offset before which everything may be read.
     pub(in crate::replica) fn readable_end(&mut self, isolation: Isolation) -> Result<Offset, ErrorCode> {
         match isolation {
-            // The high watermark of a log that has lost its records is too low.
-            Isolation::ReadUncommitted if self.log().is_offline() => Err(ErrorCode::KafkaStorageError),
-            Isolation::ReadUncommitted => Ok(self.commit.high_watermark()),
+            Isolation::ReadUncommitted => self.check_log_online().map(|()| self.commit.high_watermark()),
             Isolation::ReadCommitted => {
                 let high_watermark = self.commit.high_watermark();
                 let log = self.log();

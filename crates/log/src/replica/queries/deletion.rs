@@ -120,6 +120,7 @@ impl<'a> RecordDeletion<'a> {
         if (cleanup.compact && !cleanup.delete) || self.partition.mirrored().is_some() {
             return Err(ErrorCode::PolicyViolation);
         }
+        state.check_log_online()?;
         let to = if before == -1 { state.commit.high_watermark() } else { before };
         if to < 0 || to > state.commit.high_watermark() {
             return Err(ErrorCode::OffsetOutOfRange);

@@ -47,7 +47,9 @@ impl OffsetAsker {
     ) -> Result<Offset, ErrorCode> {
         match self {
             OffsetAsker::Consumer => state.readable_end(isolation),
-            OffsetAsker::Follower | OffsetAsker::Debugger => state.reported_log_end(),
+            OffsetAsker::Follower | OffsetAsker::Debugger => {
+                state.check_log_online().map(|()| state.log().log_end_offset())
+            }
         }
     }
 
