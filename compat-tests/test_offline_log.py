@@ -40,13 +40,13 @@ def node(new_broker):
 
 
 def lose_segment(node, partition):
-    """Restarts the node without the partition's only segment. Returns its path and content."""
+    """Restarts the node without the partition's last segment. Returns its path and content."""
     node.stop()
-    [segment] = (node.data / partition).glob("*.log")
+    segment = max((node.data / partition).glob("*.log"))
     content = segment.read_bytes()
     segment.unlink()
     node.start()
-    until("the log is offline", lambda: "was durable up to 2" in node.since_start())
+    until("the log is offline", lambda: "was durable up to" in node.since_start())
     return segment, content
 
 
@@ -61,6 +61,16 @@ def test_it_reports_no_end_offset(node):
             error, _, _, end = struct.unpack(">hiiq", response[-18:])
             assert (error, end) == STORAGE_ERROR
     assert "Failed to read a log" not in node.since_start()
+
+
+def test_list_offsets_does_not_wait_for_the_remaining_segments_to_be_synced(node):
+    create_topics(node, "large", config={"segment.bytes": str(1 << 20)})
+    fill(node, "large", ["x" * 600_000] * 3)
+    assert len(list((node.data / "large-0").glob("*.log"))) == 3
+    lose_segment(node, "large-0")
+    with wire.Wire(node, seconds=30) as connection:
+        for timestamp in (-1, 0):
+            assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "large", timestamp))) == STORAGE_ERROR
 
 
 def test_delete_records_fails(node):

@@ -38,7 +38,8 @@ impl<'a> ReplicaMetrics<'a> {
         ReplicaMetrics { partition }
     }
 
-    /// Returns `None` if the replica is gone, its lock is stuck, or its log is offline and may have lost its offsets. Does not read the disk.
+    /// Returns `None` if the replica is gone, its lock is stuck, or corrupt or missing files took its log offline, which can lower its
+    /// offsets. Does not read the disk.
     pub(in crate::replica) fn status(&self) -> Option<ReplicaStatus> {
         let mut state = self.partition.lock_unless_stalled()?;
         if state.is_log_damaged() {

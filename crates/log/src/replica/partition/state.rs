@@ -331,6 +331,7 @@ impl State {
     /// That the high watermark has reached the start of this leader's epoch: else `OFFSET_NOT_AVAILABLE`, since readers may
     /// have seen more of the leader before (KIP-207). After a crash, an only replica is behind too until it has synced its log.
     pub(in crate::replica) fn check_caught_up(&self) -> Result<(), ErrorCode> {
+        self.check_log_online()?;
         match &self.role {
             Role::Leader(leader) if self.commit.high_watermark() < leader.epoch_start() => {
                 Err(ErrorCode::OffsetNotAvailable)

@@ -100,7 +100,11 @@ impl<'a> OffsetFinder<'a> {
             // The question itself fails too.
             let Ok(mut state) = self.partition.lock_for_request() else { return };
             let end = state.log_if_any().map_or(0, |log| log.log_end_offset());
-            if end <= state.commit.high_watermark() || !self.waits_for_own_disk(&state, end) {
+            // An offline log is never synced, so its high watermark stays behind.
+            if end <= state.commit.high_watermark()
+                || state.check_log_online().is_err()
+                || !self.waits_for_own_disk(&state, end)
+            {
                 return;
             }
             (end, state.watch_high_watermark())
