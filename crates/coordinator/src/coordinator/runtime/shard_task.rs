@@ -149,6 +149,7 @@ impl<S: Shard> ShardTask<S> {
     async fn load(&mut self) -> bool {
         let (name, partition) = (self.of.settings.name, self.partition);
         let stop = self.stop.clone();
+        let mut failures: u64 = 0;
         loop {
             let mut hard = S::Hard::default();
             let load = loader::load::<S>(&*self.log, self.of.settings.load_chunk_bytes, &mut hard);
@@ -176,8 +177,12 @@ impl<S: Shard> ShardTask<S> {
                 Err(loader::LoadError::Read(super::ReadError::NotLeader)) => return false,
                 Err(error) => error,
             };
-            tracing::error!("Failed to load partition {partition} of the {name}: {error}. Retrying");
+            failures += 1;
             let is_newer = matches!(error, loader::LoadError::Newer { .. });
+            // An offline log fails every attempt until the operator acts, which must not flood the log.
+            if is_newer || failures.is_power_of_two() {
+                tracing::error!("Failed to load partition {partition} of the {name}: {error}. Retrying");
+            }
             let rest = if is_newer { NEWER_REST } else { self.of.settings.load_retry };
             tokio::select! {
                 biased;
