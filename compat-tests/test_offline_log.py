@@ -84,8 +84,11 @@ def test_delete_records_fails(node):
 
 def test_metrics_report_neither_its_end_nor_a_lag_of_zero(node):
     lose_segment(node, "orders-0")
-    for name, intact in [("kafka_log_log_logendoffset", 2), ("kafka_topic_partition_current_offset", 2), ("kafka_consumergroup_lag", 1)]:
-        until(f"only the intact topic has {name}", lambda: [scraped(node, name, topic=it) for it in ("intact", "orders")] == [[intact], []])
+
+    def values(topic):
+        return [scraped(node, name, topic=topic) for name in ("kafka_log_log_logendoffset", "kafka_topic_partition_current_offset", "kafka_consumergroup_lag")]
+
+    until("only the intact topic has these series", lambda: (values("intact"), values("orders")) == ([[2], [2], [1]], [[], [], []]))
 
 
 def test_its_coordinator_stays_unavailable_until_the_segment_is_restored(node):
