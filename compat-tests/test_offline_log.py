@@ -39,14 +39,14 @@ def node(new_broker):
     return node
 
 
-def lose_segment(node, partition):
+def lose_segment(node, partition, end_offset=2):
     """Restarts the node without the partition's last segment. Returns its path and content."""
     node.stop()
     segment = max((node.data / partition).glob("*.log"))
     content = segment.read_bytes()
     segment.unlink()
     node.start()
-    until("the log is offline", lambda: "was durable up to" in node.since_start())
+    until("the log is offline", lambda: f"was durable up to {end_offset}" in node.since_start())
     return segment, content
 
 
@@ -67,7 +67,7 @@ def test_list_offsets_does_not_wait_for_the_remaining_segments_to_be_synced(node
     create_topics(node, "large", config={"segment.bytes": str(1 << 20)})
     fill(node, "large", ["x" * 600_000] * 3)
     assert len(list((node.data / "large-0").glob("*.log"))) == 3
-    lose_segment(node, "large-0")
+    lose_segment(node, "large-0", end_offset=3)
     with wire.Wire(node, seconds=30) as connection:
         for timestamp in (-1, 0):
             assert wire.list_offsets_answer(connection.ask(wire.list_offsets(1, "large", timestamp))) == STORAGE_ERROR
