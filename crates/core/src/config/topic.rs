@@ -93,7 +93,7 @@ properties! {
     "remote.log.delete.on.disable", Boolean, Is("false"), Any, ClusterWide;
     /// Whether rolled segments go to remote storage.
     "remote.storage.enable", Boolean, Is("false"), Any, ClusterWide;
-    /// Partition size above which the oldest segments are deleted; -1 for no limit.
+    /// A partition's oldest segment is deleted if at least this many bytes remain without it; -1 for no limit.
     "retention.bytes", Long, Is("-1"), Any, ClusterWide;
     /// How long records are retained, in milliseconds; -1 for no limit.
     "retention.ms", Long, Is("604800000"), AtLeast(-1), ClusterWide;

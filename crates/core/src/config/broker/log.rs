@@ -76,7 +76,7 @@ properties! {
         ClusterWide;
     /// Whether segment files are preallocated.
     "log.preallocate", Boolean, Is("false"), Any, ClusterWide;
-    /// Partition size above which the oldest segments are deleted; -1 for no limit.
+    /// A partition's oldest segment is deleted if at least this many bytes remain without it; -1 for no limit.
     "log.retention.bytes", Long, Is("-1"), Any, ClusterWide;
     /// How often the broker checks for segments to delete.
     "log.retention.check.interval.ms", Long, Is("300000"), AtLeast(1), ReadOnly;

@@ -42,7 +42,8 @@ properties! {
     "replica.fetch.wait.max.ms", Int, Is("500"), Any, ReadOnly;
     /// How often high watermarks are checkpointed.
     "replica.high.watermark.checkpoint.interval.ms", Long, Is("5000"), Any, ReadOnly;
-    /// How long a follower may lag before it leaves the ISR. An unreachable follower leaves within 15 s.
+    /// How long a follower may lag before it leaves the ISR. An unreachable follower leaves within 15 s if it
+    /// lacks records and `min.insync.replicas` remain.
     "replica.lag.time.max.ms", Long, Is("30000"), Any, ReadOnly;
     /// Set to `org.apache.kafka.common.replica.RackAwareReplicaSelector` to let consumers read from a follower in their
     /// rack.
