@@ -404,7 +404,7 @@ metrics! {
         GROUP_LAG: Gauge "kafka_consumergroup_lag" [consumergroup, topic, partition];
         /// The sum of the committed offsets.
         GROUP_OFFSET_SUM: Untyped "kafka_consumergroup_current_offset_sum" [consumergroup, topic];
-        /// The sum of the known lags. An offline partition adds nothing.
+        /// The sum of the known lags. An offline partition keeps its last known high watermark.
         GROUP_LAG_SUM: Untyped "kafka_consumergroup_lag_sum" [consumergroup, topic];
         /// The number of members.
         GROUP_MEMBERS: Gauge "kafka_consumergroup_members" [consumergroup];
