@@ -87,10 +87,11 @@ impl Manager {
         let Some(&(last, _)) = copied.last() else { return Ok(()) };
         // A moving log is not compacted, so it has at least the bytes of its copy, except for the segments that retention has deleted.
         let first = own.first().map_or(0, |(base, _)| *base).min(source.offsets().local_start());
-        let bytes = |segments: &[(Offset, u64)]| -> u64 {
-            segments.iter().filter(|(base, _)| (first..=last).contains(base)).map(|(_, len)| len).sum()
+        let bytes = |segments: &[(Offset, u64)], to: Offset| -> u64 {
+            segments.iter().filter(|(base, _)| (first..=to).contains(base)).map(|(_, len)| len).sum()
         };
-        if bytes(&own) >= bytes(&copied) {
+        // The last segment may be copied only in part, and its remainder must not make up for an earlier loss.
+        if [last - 1, last].into_iter().all(|to| bytes(&own, to) >= bytes(&copied, to)) {
             return Ok(());
         }
         let to = rename_dir(&dir, &path, tp, unique(), "stray")?;
