@@ -9,7 +9,7 @@ from rig import segments
 from rig.admin import answered, create_topics
 from rig.cluster import Cluster
 from rig.load import Load
-from rig.prometheus import MONITORING, Prometheus, enable_http, node_get, promtool
+from rig.prometheus import MONITORING, Prometheus, enable_http, node_get, promtool, scraped
 from rig.wait import until
 
 pytestmark = [pytest.mark.prometheus, pytest.mark.ottla_only("it has no HTTP listener")]
@@ -159,3 +159,12 @@ def test_alerts_health_and_logs_follow_faults(monitored):
     cluster.start()
     until("the alerts clear", lambda: not prometheus.firing() & FAULT_ALERTS)
     until("the cluster is healthy", lambda: all(node_get(node, "/health/cluster").status == 200 for node in cluster.nodes))
+
+
+def test_a_log_directory_that_is_unusable_at_startup_counts_as_offline(new_broker, tmp_path):
+    (tmp_path / "file").touch()
+    node = new_broker("unusable-directory", start=False)
+    node.properties["log.dirs"] = f"{node.data},{tmp_path / 'file' / 'logs'}"
+    enable_http(node)
+    node.start()
+    assert until("the metric is exported", lambda: scraped(node, "kafka_log_logmanager_offlinelogdirectorycount")) == [1]

@@ -73,7 +73,8 @@ fn write_totals(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     out.family(metric::FETCHER_MAX_LAG)?.sample(&[Text("Replica")], max_lag)?;
     out.family(metric::FETCHER_MIN_RATE)?.sample(&[Text("Replica")], manager.min_fetch_rate())?;
     out.single(metric::FETCH_SESSIONS, snapshot.broker.fetch_sessions.count())?;
-    out.single(metric::OFFLINE_LOG_DIRS, manager.logs().dirs().iter().filter(|dir| dir.is_failed()).count())?;
+    let failed_dirs = manager.logs().dirs().iter().filter(|dir| dir.is_failed()).count();
+    out.single(metric::OFFLINE_LOG_DIRS, failed_dirs + manager.logs().unusable().len())?;
     let mut tails = out.family(metric::TAIL_MEMORY)?;
     for dir in manager.logs().dirs() {
         tails.sample(&[Text(&dir.path().to_string_lossy())], dir.tail_memory_bytes())?;
