@@ -194,7 +194,7 @@ pub(super) fn new_topic(config: &BrokerConfig, layers: &Layers, name: &str) -> N
             config.share_coordinator_state_topic_replication_factor,
             vec![
                 ("cleanup.policy", "delete".to_owned()),
-                ("compression.type", "uncompressed".to_owned()),
+                ("compression.type", "producer".to_owned()),
                 ("min.insync.replicas", config.share_coordinator_state_topic_min_isr.to_string()),
                 // The coordinator says what is of no use any more. The brokers' own limits would take states that count.
                 ("retention.bytes", "-1".to_owned()),
@@ -268,6 +268,14 @@ mod tests {
         let topic = made_with(&[("log.retention.bytes", "1000000")], SHARE_GROUP_STATE);
         for key in ["retention.bytes", "retention.ms"] {
             assert!(topic.configs.contains(&(key.to_owned(), Some("-1".to_owned()))), "{key}");
+        }
+    }
+
+    #[test]
+    fn topics_with_a_codec_setting_keep_the_compression_of_their_coordinator() {
+        let setting = ("compression.type".to_owned(), Some("producer".to_owned()));
+        for name in [CONSUMER_OFFSETS, SHARE_GROUP_STATE] {
+            assert!(made_with(&[], name).configs.contains(&setting), "{name}");
         }
     }
 }

@@ -87,7 +87,7 @@ properties! {
     /// Update records between two snapshots of share state.
     "share.coordinator.snapshot.update.records.per.snapshot", Int, Is("500"), Between(0, 500), ReadOnly;
     /// Codec of the share state topic, by number; 0 for none. It applies only if the topic's `compression.type` is
-    /// changed from `uncompressed` to `producer`.
+    /// `producer`.
     "share.coordinator.state.topic.compression.codec", Int, Is("0"), Any, ReadOnly;
     /// `min.insync.replicas` of the share state topic.
     "share.coordinator.state.topic.min.isr", Short, Is("2"), AtLeast(1), ReadOnly;
