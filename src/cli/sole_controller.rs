@@ -36,7 +36,8 @@ pub fn go_on_alone(
         _ => DirectoryError::io("Cannot lock", dir, source),
     })?;
     let other = |error: &dyn std::fmt::Display| CliError::Other(error.to_string());
-    let stopped = StoppedController::open(Arc::clone(&env.disk), dir, me).map_err(|e| other(&e))?;
+    let open = if write { StoppedController::open } else { StoppedController::inspect };
+    let stopped = open(Arc::clone(&env.disk), dir, me).map_err(|e| other(&e))?;
     let stopped = stopped
         .ok_or_else(|| refused("the metadata log is empty, so this controller cannot continue alone"))?;
 
@@ -44,6 +45,11 @@ pub fn go_on_alone(
     let written = written.map(|at| format!(", written {}", java_date(at))).unwrap_or_default();
     let (offset, epoch, topics) = (image.offset(), image.epoch(), image.topics().len());
     say(format!("Found metadata up to offset {offset} of epoch {epoch}{written}, with {topics} topics."));
+    if let bytes @ 1.. = stopped.bad_tail_bytes() {
+        say(format!(
+            "The last {bytes} bytes of the log are incomplete or corrupt. The recovery truncates them."
+        ));
+    }
     say("Records that only the other controllers have are lost if this one continues alone.".to_owned());
     for topic in image.deleted_topics() {
         say(format!(
@@ -93,7 +99,7 @@ mod tests {
 
     use super::*;
     use crate::cli::{Environment, read_config};
-    use crate::env::disk::replace_file;
+    use crate::env::disk::{read_file, replace_file};
     use crate::quorum::{METADATA_LOG_DIR, stored_image};
     use crate::sim::disk::SimDisk;
 
@@ -138,7 +144,18 @@ mod tests {
         let said = mend(false).unwrap();
         assert!(said.contains(&format!("of epoch {}, written ", before.0)), "{said}");
         assert_eq!(epochs(), before);
-        mend(true).unwrap();
+        assert!(!said.contains("incomplete or corrupt"), "{said}");
+
+        // A dry run reports a corrupt last batch, and leaves it in the file.
+        let (segment, mut corrupt) = (log.join("00000000000000000000.log"), METADATA_LOG.to_vec());
+        *corrupt.last_mut().unwrap() ^= 1;
+        replace_file(&*env.disk, &segment, &corrupt).unwrap();
+        let files = env.disk.list(&log).unwrap();
+        assert!(mend(false).unwrap().contains("incomplete or corrupt"));
+        assert_eq!(read_file(&*env.disk, &segment, 1 << 20).unwrap(), corrupt);
+        assert_eq!(env.disk.list(&log).unwrap(), files);
+
+        assert!(mend(true).unwrap().contains("incomplete or corrupt"));
         let after = epochs();
         assert!(after.0 > before.0 && after.1 > before.1, "{after:?}");
     }

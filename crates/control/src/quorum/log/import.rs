@@ -16,7 +16,7 @@ use super::contents::Start;
 use super::scan::scan;
 use super::start_file::{START_FILE, start_text};
 use super::stored_batch::{ReadError, read_batch};
-use super::{MetadataLog, MetadataLogError, Segment, at_path, segment_name};
+use super::{BadTail, MetadataLog, MetadataLogError, Segment, at_path, segment_name};
 use crate::env::disk::{OpenMode, replace_file};
 use crate::env::{Disk, File};
 use crate::quorum::types::log_id;
@@ -55,7 +55,7 @@ pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), 
         }
         None => remove_if_present(&**disk, &path).map_err(at_path(&path))?,
     }
-    let log = MetadataLog::recover(Arc::clone(disk), dir, u64::MAX)?;
+    let log = MetadataLog::recover(Arc::clone(disk), dir, u64::MAX, BadTail::Truncate)?;
     for base in log.segments_to_split() {
         log.split_segment(base).map_err(at_path(&dir.join(segment_name(base))))?;
     }

@@ -47,6 +47,7 @@ use crate::types::{LeaderEpoch, Offset};
 pub(super) use contents::Contents;
 pub(super) use memory::{Kept, MemoryLog};
 pub(super) use scan::scan;
+pub(super) use tail::BadTail;
 
 /// Largest file of a segment, whatever the configuration says; keeps positions and memory in bounds.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
@@ -130,6 +131,8 @@ pub(super) struct MetadataLog {
     segments: BTreeMap<Offset, Segment>,
     epochs: Vec<(LeaderEpoch, Offset)>,
     failed: bool,
+    /// The size of the unreadable end that opening the log found.
+    pub(super) bad_tail_bytes: u64,
 }
 
 fn at_path(path: &Path) -> impl FnOnce(io::Error) -> MetadataLogError + '_ {
