@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use crate::cli::Environment;
@@ -30,7 +30,7 @@ use crate::schema::messages::AddRaftVoterRequest;
 use crate::schema::messages::add_raft_voter_request::Listener;
 use crate::sim::client::Client;
 use crate::sim::clock::SimClock;
-use crate::sim::disk::SimDisk;
+use crate::sim::disk::{Call, Fault, SimDisk};
 use crate::sim::net::SimNet;
 use crate::sim::runner::runtime;
 use crate::types::{ErrorCode, NodeId, Rng};
@@ -555,4 +555,30 @@ fn the_last_controller_that_has_the_metadata_goes_on_alone_and_others_join_it() 
         until_voters(&one, &[1, 2, 3]).await;
         create(&three, "c", 3).await;
     });
+}
+
+#[test]
+fn a_start_ends_as_soon_as_the_metadata_log_fails() {
+    let fails = |seed: u64, after: u64| {
+        runtime(seed).block_on(async {
+            let net = SimNet::new(Rng::new(seed), 5);
+            let [controller, broker] = [1, 2].map(|id| Member::new(id, &net));
+            let mut broker = broker.with(&["process.roles=broker", "listeners=PLAINTEXT://node-2:9092"]);
+            controller.format_standalone();
+            let _controller = Node::start(&controller.env, &controller.setup()).await.unwrap();
+            let disk = SimDisk::new();
+            broker.env.disk = Arc::new(disk.clone());
+            let setup = broker.setup();
+            let path_contains = format!("__cluster_metadata-0/{:020}.log", 0);
+            disk.inject(Fault { path_contains, call: Call::Write, after, times: u64::MAX });
+            // This is half of initial.broker.registration.timeout.ms.
+            let started = timeout(Duration::from_secs(30), Node::start(&broker.env, &setup)).await;
+            started.unwrap_or_else(|_| panic!("seed {seed} hangs after {after} writes")).is_err()
+        })
+    };
+    for seed in 0..3 {
+        // Each write of the start fails in turn, until the fault comes too late for it.
+        let failures = (0..).take_while(|after| fails(seed, *after)).count();
+        assert!(failures > 0, "seed {seed}");
+    }
 }

@@ -33,12 +33,10 @@ mod tiering;
 mod txn_work;
 mod voter_life;
 
-use std::future::poll_fn;
 use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -334,7 +332,7 @@ impl Node {
             // The controller never unfences a broker that has no log directory left.
             tokio::select! {
                 biased;
-                () = begun.activate() => {}
+                activated = while_taking_part(&quorum, Box::pin(begun.activate())) => activated?,
                 () = until_all_failed(&logs) => {
                     let path = logs.dirs().first().map(|dir| dir.path().to_owned()).unwrap_or_default();
                     return Err(StorageError::Offline { path }.into());
@@ -506,13 +504,13 @@ async fn until_all_failed(logs: &LogManager) {
 /// quorum any more.
 async fn while_taking_part<T>(
     quorum: &Quorum,
-    mut asks: Pin<Box<impl Future<Output = T>>>,
+    asks: Pin<Box<impl Future<Output = T>>>,
 ) -> Result<T, NodeError> {
-    poll_fn(|cx| match quorum.check() {
-        Ok(()) => asks.as_mut().poll(cx).map(Ok),
-        Err(why) => Poll::Ready(Err(why.into())),
-    })
-    .await
+    tokio::select! {
+        biased;
+        why = quorum.failed() => Err(QuorumError::Stopped(why).into()),
+        done = asks => Ok(done),
+    }
 }
 
 /// Waits until every other broker has been let go, and then for as long as signing off may take: where all nodes stop at once, the
