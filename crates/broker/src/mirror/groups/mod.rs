@@ -40,7 +40,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 const WAITING_INTERVAL: Duration = Duration::from_millis(200);
 const LOCATIONS_PER_REQUEST: usize = 5_000;
 const SHARE_GROUP: &str =
-    "share groups are not copied. Set the start offsets here with `ottla groups reset-offsets`";
+    "share groups are not copied. Set the group's `share.auto.offset.reset` here before it starts";
 
 /// The group sync of one mirror, on the broker that coordinates it.
 pub(crate) struct GroupSync {
