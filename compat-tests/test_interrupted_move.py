@@ -12,8 +12,8 @@ from rig.wait import until
 pytestmark = pytest.mark.ottla_only("Kafka does not compare a future replica with its source")
 
 
-@pytest.mark.parametrize("lost", [[], [1], [1, 3]], ids=["intact", "middle", "middle-and-last"])
-def test_a_partly_copied_segment_does_not_hide_the_loss_of_a_smaller_one(new_broker, lost):
+@pytest.mark.parametrize("copied, lost", [(3, []), (3, [1]), (3, [1, 3]), (4, [1])], ids=["intact", "middle", "middle-and-last", "power-loss"])
+def test_a_partly_copied_segment_does_not_hide_the_loss_of_a_smaller_one(new_broker, copied, lost):
     node = new_broker("interrupted-move", start=False)
     dirs = [node.data, node.dir / "other"]
     node.properties["log.dirs"] = ",".join(map(str, dirs))
@@ -30,7 +30,7 @@ def test_a_partly_copied_segment_does_not_hide_the_loss_of_a_smaller_one(new_bro
     assert len(segments) == 4
     second = segments[1].read_bytes()
     future = target / f"orders-0.{1:032x}-future"
-    shutil.copytree(source / "orders-0", future, ignore=shutil.ignore_patterns(f"{segments[3].stem}.*"))
+    shutil.copytree(source / "orders-0", future, ignore=shutil.ignore_patterns(*(f"{it.stem}.*" for it in segments[copied:])))
     os.truncate(future / segments[2].name, 100)
     for index in lost:
         segments[index].unlink()

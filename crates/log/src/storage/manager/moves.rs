@@ -87,11 +87,13 @@ impl Manager {
         let Some(&(last, _)) = copied.last() else { return Ok(()) };
         // A moving log is not compacted, so it has at least the bytes of its copy, except for the segments that retention has deleted.
         let first = own.first().map_or(0, |(base, _)| *base).min(source.offsets().local_start());
-        let bytes = |segments: &[(Offset, u64)], to: Offset| -> u64 {
-            segments.iter().filter(|(base, _)| (first..=to).contains(base)).map(|(_, len)| len).sum()
+        let own_bytes = |from: Offset, to: Offset| -> u64 {
+            let rest = &own[own.partition_point(|(base, _)| *base < from)..];
+            rest.iter().take_while(|(base, _)| *base < to).map(|(_, len)| len).sum()
         };
-        // The last segment may be copied only in part, and its remainder must not make up for an earlier loss.
-        if [last - 1, last].into_iter().all(|to| bytes(&own, to) >= bytes(&copied, to)) {
+        // Each segment is compared alone, because the uncopied remainder of one must not make up for the loss of another.
+        let ends = copied.iter().skip(1).map(|(base, _)| *base).chain([last.saturating_add(1)]);
+        if copied.iter().zip(ends).all(|(&(base, len), end)| base < first || own_bytes(base, end) >= len) {
             return Ok(());
         }
         let to = rename_dir(&dir, &path, tp, unique(), "stray")?;
