@@ -69,6 +69,9 @@ pub struct RequestMemory {
     waited_us: AtomicU64,
 }
 
+// The public API promises this trait. The pools only count bytes, and no request's content depends on them.
+impl std::panic::RefUnwindSafe for RequestMemory {}
+
 impl RequestMemory {
     /// `limit` in bytes; zero or less means no limit, as `queued.max.request.bytes` says it.
     pub fn new(limit: i64) -> Arc<RequestMemory> {

@@ -111,6 +111,7 @@ impl SharePartitions {
 
     /// Checks the cached states of these partitions with the share coordinator. The group may have been recreated, or its offsets
     /// reset, since they were loaded.
+    #[doc(hidden)]
     pub fn check_states(&self, group: &Arc<str>, partitions: &[TopicIdPartition]) {
         for &(topic, partition) in partitions {
             if let Some(share) = self.get(&ShareKey { group: Arc::clone(group), topic, partition }) {

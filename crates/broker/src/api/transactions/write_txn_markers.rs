@@ -174,6 +174,9 @@ pub struct MarkerSenders {
     last: Arc<Mutex<BTreeMap<NodeId, (BrokerEpoch, i64)>>>,
 }
 
+// The public API promises this trait. Each entry changes in one assignment, so a panic leaves it valid.
+impl std::panic::UnwindSafe for MarkerSenders {}
+
 impl MarkerSenders {
     /// True if the broker with the epoch `sender` has sent something after request `number` already, or has another epoch by
     /// now. A sender without an epoch, -1, is never late.
