@@ -161,8 +161,9 @@ class Broker:
         return stalls.since(began)
 
     def accepts(self):
+        port = self.controller_port if self.properties.get("process.roles") == "controller" else self.port
         try:
-            socket.create_connection((self.host, self.port), 1).close()
+            socket.create_connection((self.host, port), 1).close()
             return True
         except OSError:
             return False
