@@ -18,22 +18,30 @@ from rig.load import Load, check, fill
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
 
 COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe"}
+# The releases run too briefly to repay optimising all of their dependencies.
+BUILD = ["cargo", "build", "--locked", "--bin", "ottla",
+         "--config=profile.dev.debug=false", "--config=profile.dev.incremental=false", "--config=profile.dev.package.'*'.opt-level=0"]
+BUILD_DIR = places.COMPAT / "release-builds"
 
 
 @pytest.fixture(params=["other"] if places.OTHER_RELEASE else list(COMMITS))
 def released(request: pytest.FixtureRequest) -> Path:
     if places.OTHER_RELEASE:
         return Path(places.OTHER_RELEASE)
-    commit = COMMITS[request.param]
+    return build_release(COMMITS[request.param])
+
+
+def build_release(commit: str) -> Path:
     binary = places.COMPAT / f"ottla-{commit}"
     if not binary.exists():
         archive = subprocess.run(["git", "archive", commit], cwd=places.PACKAGE, capture_output=True)
         if archive.returncode:
             pytest.skip(f"commit {commit} is missing; clone the full Git history")
         with tempfile.TemporaryDirectory() as source:
-            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
-            subprocess.run(["cargo", "build", "--locked", "--bin", "ottla", "--target-dir", "target"], cwd=source, check=True)
-            shutil.move(Path(source, "target/debug/ottla"), binary)
+            # With the times in the archive, Cargo could take the build of another release for this one.
+            subprocess.run(["tar", "-xm"], input=archive.stdout, cwd=source, check=True)
+            subprocess.run([*BUILD, "--target-dir", BUILD_DIR], cwd=source, check=True)
+            shutil.move(BUILD_DIR / "debug/ottla", binary)
     return binary
 
 

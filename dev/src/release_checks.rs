@@ -82,7 +82,9 @@ impl Tool {
             return Ok(install);
         }
         let mut install = cargo(&["install", "--locked", self.name, "--version", self.version, "--root"]);
-        install.arg(prefix);
+        // A tool runs too briefly to repay optimisation.
+        install.arg(prefix).args(["--debug", "--config", "profile.dev.package.'*'.opt-level=0"]);
+        install.args(["--config", "profile.dev.debug=0", "--config", "profile.dev.opt-level=0"]);
         Ok(install)
     }
 }
