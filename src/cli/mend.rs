@@ -18,11 +18,13 @@ use clap::Args;
 use ottla_log::storage::checkpoint::is_corrupted_id;
 use uuid::Uuid;
 
+use super::dry_run_disk::DryRunDisk;
 use super::{CliError, Environment, read_config, sole_controller};
+use crate::config::BrokerConfig;
 use crate::config::property::one_line;
 use crate::env::Env;
 use crate::metadata::{MetadataImage, NO_LEADER};
-use crate::quorum::stored_image;
+use crate::quorum::{QuorumError, StoppedController, stored_image};
 use crate::schema::mirror::TopicState;
 use crate::storage::{Examined, StoppedDir, StorageError};
 use crate::types::{NodeId, TopicId, TopicPartition};
@@ -89,7 +91,7 @@ pub(super) fn run(
     }
     let known = match args.write {
         true => {
-            let image = stored_image(&env.disk, &config.metadata_log_dir).map_err(|e| other(&e))?;
+            let image = read_metadata(env, &config, say).map_err(|e| other(&e))?;
             Some(Known { image, me: config.node_id, is_named: args.partition.is_some(), copies })
         }
         false => None,
@@ -126,6 +128,29 @@ pub(super) fn run(
         say("Nothing was changed. Pass --write to repair the logs that have no other replica.".to_owned());
     }
     Ok(if damaged == 0 && are_all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Reads the metadata without changing its log. The next start recovers the log, and reports what that loses.
+fn read_metadata(
+    env: &Env,
+    config: &BrokerConfig,
+    say: &mut dyn FnMut(String),
+) -> Result<MetadataImage, QuorumError> {
+    let (disk, dir) = (DryRunDisk::over(&env.disk), &config.metadata_log_dir);
+    let Some(stopped) = StoppedController::open(Arc::clone(&disk), dir, config.node_id)? else {
+        // The log has no entry of a leader, but there may be a snapshot.
+        return stored_image(&disk, dir);
+    };
+    if stopped.bad_tail_bytes() > 0 {
+        let offset = stopped.image().offset();
+        say(format!(
+            "The end of the metadata log is incomplete or corrupt. Using the metadata up to offset {offset}"
+        ));
+    }
+    if let Some(loss) = stopped.missing_records()? {
+        say(loss);
+    }
+    Ok(stopped.image().clone())
 }
 
 /// What decides whether a damaged log is mended.
@@ -288,6 +313,7 @@ fn look_through(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::dry_run_disk::tests::files_in;
     use crate::env::Disk;
     use crate::env::disk::replace_file;
     use crate::metadata::test_image::image_of;
@@ -318,7 +344,8 @@ mod tests {
             other.display()
         );
         write(config.clone(), properties.as_bytes());
-        write(data.join(METADATA_LOG_DIR).join("00000000000000000000.log"), METADATA_LOG);
+        let metadata_dir = data.join(METADATA_LOG_DIR);
+        write(metadata_dir.join("00000000000000000000.log"), METADATA_LOG);
         write(data.join(RECOVERY_POINT), b"0\n1\nalpha 0 3\n");
         let batch = |offset| {
             let mut batch = BatchBuilder::new(offset);
@@ -365,6 +392,17 @@ mod tests {
         assert!(mend(true, None).contains("name it with -p"));
         assert!(mend(true, Some("alpha-0")).contains(": repaired"));
         assert_eq!(read_partition_metadata(&*env.disk, &log).unwrap(), Some(id));
+
+        write(metadata_dir.join("ottla-synced-offset-999999"), b"");
+        assert!(mend(true, None).contains("but was synced up to offset 999999"));
+
+        let mut corrupt = METADATA_LOG.to_vec();
+        *corrupt.last_mut().unwrap() ^= 1;
+        write(metadata_dir.join("00000000000000000000.log"), &corrupt);
+        write(metadata_dir.join("quorum-state"), b"junk");
+        let files = files_in(&*env.disk, &metadata_dir);
+        assert!(mend(true, None).contains("The end of the metadata log is incomplete or corrupt"));
+        assert!(files_in(&*env.disk, &metadata_dir) == files, "the repair changed the metadata log");
     }
 
     fn with_tiered_topic(is_named: bool) -> Known {

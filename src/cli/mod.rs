@@ -14,6 +14,7 @@ pub mod docker_start;
 mod docker_values;
 mod docker_variables;
 mod docker_volumes;
+mod dry_run_disk;
 pub mod format;
 mod info;
 mod kafka_tools;

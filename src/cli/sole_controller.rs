@@ -7,10 +7,11 @@ use std::io;
 use std::sync::Arc;
 
 use super::CliError;
+use super::dry_run_disk::DryRunDisk;
 use super::format::java_date;
 use crate::config::BrokerConfig;
 use crate::config::directories::{DirectoryError, MetaProperties};
-use crate::env::Env;
+use crate::env::{Disk, Env};
 use crate::metadata::pending_deletions::topics_with_tiering_off;
 use crate::quorum::{StoppedController, Voter};
 use crate::storage::dir::LOCK_FILE;
@@ -36,10 +37,12 @@ pub fn go_on_alone(
         _ => DirectoryError::io("Cannot lock", dir, source),
     })?;
     let other = |error: &dyn std::fmt::Display| CliError::Other(error.to_string());
-    let open = if write { StoppedController::open } else { StoppedController::inspect };
-    let stopped = open(Arc::clone(&env.disk), dir, me).map_err(|e| other(&e))?;
-    let stopped = stopped
-        .ok_or_else(|| refused("the metadata log is empty, so this controller cannot continue alone"))?;
+    let open = |disk: Arc<dyn Disk>| {
+        let stopped = StoppedController::open(disk, dir, me).map_err(|e| other(&e))?;
+        stopped.ok_or_else(|| refused("the metadata log is empty, so this controller cannot continue alone"))
+    };
+    // The whole recovery runs in memory first. No file changes until that has succeeded and its losses are reported.
+    let stopped = open(DryRunDisk::over(&env.disk))?;
 
     let (image, written) = (stopped.image(), stopped.last_written().map_err(|e| other(&e))?);
     let written = written.map(|at| format!(", written {}", java_date(at))).unwrap_or_default();
@@ -49,6 +52,9 @@ pub fn go_on_alone(
         say(format!(
             "The last {bytes} bytes of the log are incomplete or corrupt. The recovery truncates them."
         ));
+    }
+    if let Some(loss) = stopped.missing_records().map_err(|e| other(&e))? {
+        say(loss);
     }
     say("Records that only the other controllers have are lost if this one continues alone.".to_owned());
     for topic in image.deleted_topics() {
@@ -69,12 +75,13 @@ pub fn go_on_alone(
              remote.log.delete.on.disable=false to keep its remote segments."
         ));
     }
+    let voter = Voter { directory: meta.directory_id.unwrap_or_default(), endpoints: vec![place(config)] };
+    stopped.go_on_alone(voter.clone(), env.clock.now()).map_err(|e| other(&e))?;
     if !write {
         say("Nothing was changed. Pass --write to make it the only controller.".to_owned());
         return Ok(());
     }
-    let voter = Voter { directory: meta.directory_id.unwrap_or_default(), endpoints: vec![place(config)] };
-    stopped.go_on_alone(voter, env.clock.now()).map_err(|e| other(&e))?;
+    open(Arc::clone(&env.disk))?.go_on_alone(voter, env.clock.now()).map_err(|e| other(&e))?;
     say(format!(
         "Controller {me} is now the only voter. Other controllers must join it with empty metadata directories."
     ));
@@ -98,8 +105,9 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::cli::dry_run_disk::tests::files_in;
     use crate::cli::{Environment, read_config};
-    use crate::env::disk::{read_file, replace_file};
+    use crate::env::disk::replace_file;
     use crate::quorum::{METADATA_LOG_DIR, stored_image};
     use crate::sim::disk::SimDisk;
 
@@ -135,6 +143,12 @@ mod tests {
         meta.write(&*env.disk, data, "").unwrap();
         assert!(mend(true).unwrap_err().contains("the metadata log is empty"));
 
+        // A recovery that is rejected truncates nothing.
+        replace_file(&*env.disk, &log.join("00000000000000000000.log"), &METADATA_LOG[..70]).unwrap();
+        let files = files_in(&*env.disk, &log);
+        assert!(mend(true).unwrap_err().contains("the metadata log is empty"));
+        assert_eq!(files_in(&*env.disk, &log), files);
+
         replace_file(&*env.disk, &log.join("00000000000000000000.log"), METADATA_LOG).unwrap();
         let running = env.disk.lock(&data.join(LOCK_FILE)).unwrap();
         assert!(mend(true).unwrap_err().contains("is using this directory"));
@@ -146,16 +160,37 @@ mod tests {
         assert_eq!(epochs(), before);
         assert!(!said.contains("incomplete or corrupt"), "{said}");
 
+        assert!(!said.contains("was synced up to"), "{said}");
+        let marker = log.join("ottla-synced-offset-999999");
+        replace_file(&*env.disk, &marker, b"").unwrap();
+        assert!(mend(false).unwrap().contains("but was synced up to offset 999999"));
+        env.disk.remove_file(&marker).unwrap();
+
         // A dry run reports a corrupt last batch, and leaves it in the file.
         let (segment, mut corrupt) = (log.join("00000000000000000000.log"), METADATA_LOG.to_vec());
         *corrupt.last_mut().unwrap() ^= 1;
         replace_file(&*env.disk, &segment, &corrupt).unwrap();
-        let files = env.disk.list(&log).unwrap();
-        assert!(mend(false).unwrap().contains("incomplete or corrupt"));
-        assert_eq!(read_file(&*env.disk, &segment, 1 << 20).unwrap(), corrupt);
-        assert_eq!(env.disk.list(&log).unwrap(), files);
+        let dry_run = || {
+            let (files, output) = (files_in(&*env.disk, &log), mend(false).unwrap());
+            assert!(files_in(&*env.disk, &log) == files, "the dry run changed a file");
+            assert!(output.contains("incomplete or corrupt"), "{output}");
+            output
+        };
+        dry_run();
 
-        assert!(mend(true).unwrap().contains("incomplete or corrupt"));
+        replace_file(&*env.disk, &log.join("quorum-state"), b"junk").unwrap();
+        let files = files_in(&*env.disk, &log);
+        for write in [false, true] {
+            assert!(mend(write).unwrap_err().contains("quorum-state"));
+            assert!(files_in(&*env.disk, &log) == files, "a recovery that failed changed a file");
+        }
+
+        // With this file Kafka wrote the log last, so opening it converts it.
+        let state = format!(r#"{{"leaderId":1,"leaderEpoch":{},"votedId":-1,"data_version":0}}"#, before.0);
+        replace_file(&*env.disk, &log.join("quorum-state"), state.as_bytes()).unwrap();
+        let [predicted, done] = [dry_run(), mend(true).unwrap()];
+        assert_eq!(predicted.rsplit_once('\n').unwrap().0, done.rsplit_once('\n').unwrap().0);
+        assert!(env.disk.metadata(&segment).unwrap().len > corrupt.len() as u64, "the batches are split");
         let after = epochs();
         assert!(after.0 > before.0 && after.1 > before.1, "{after:?}");
     }

@@ -19,6 +19,17 @@ pub(super) struct LostState {
     pub(super) missing_records: Option<String>,
 }
 
+/// Describes the loss if the log ends before the offset that it was synced up to.
+pub(super) fn missing_records(disk: &dyn Disk, dir: &Path, log: &MetadataLog) -> io::Result<Option<String>> {
+    let end = log.contents.end_offset().unsigned_abs();
+    Ok(SYNCED_OFFSET.read(disk, dir)?.filter(|synced| *synced > end).map(|synced| {
+        format!(
+            "ends at offset {end}, but was synced up to offset {synced}: {} is missing, truncated or an older copy",
+            log.describe_tail()
+        )
+    }))
+}
+
 impl LostState {
     /// Checks the files in `dir`, and raises `vote` to the highest epoch among them. Changes no file. Blocks.
     pub(super) fn find(
@@ -43,12 +54,7 @@ impl LostState {
             *vote = Some(Vote::new(epoch, RaftId(me)));
             lost.is_vote_unknown = voted < logged;
         }
-        let end = log.contents.end_offset().unsigned_abs();
-        if let Some(synced) = SYNCED_OFFSET.read(disk, dir)?.filter(|synced| *synced > end) {
-            let what = format!(
-                "ends at offset {end}, but was synced up to offset {synced}: {} is missing, truncated or an older copy",
-                log.describe_tail()
-            );
+        if let Some(what) = missing_records(disk, dir, log)? {
             tracing::warn!("The metadata log {what}");
             lost.missing_records = Some(format!("the metadata log {what}"));
         }

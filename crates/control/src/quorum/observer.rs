@@ -107,7 +107,7 @@ impl From<io::Error> for Setback {
     }
 }
 
-/// The metadata as the log in `log_dir` has it, of a node that does not run. Blocks.
+/// The metadata as the log in `log_dir` has it, of a node that does not run. It recovers the log, which can change its files. Blocks.
 pub fn stored_image(disk: &Arc<dyn Disk>, log_dir: &Path) -> Result<MetadataImage, QuorumError> {
     let dir = log_dir.join(super::METADATA_LOG_DIR);
     let mut applier = Applier::new(Publisher::new(), features());

@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 use super::Publisher;
 use super::applier::Applier;
-use super::log::{BadTail, MetadataLog};
+use super::log::MetadataLog;
 use super::log_store::is_before_leaders;
 use super::observer::apply_stored;
 use super::types::{self, Payload, RaftId, Vote, Voter, term_of};
 use super::voter_state::{self, VoterState};
-use super::{METADATA_LOG_DIR, QuorumError, batches, propose, quorum_state};
+use super::{METADATA_LOG_DIR, QuorumError, batches, lost_state, propose, quorum_state};
 use crate::env::Disk;
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::supported::features;
@@ -44,7 +44,6 @@ pub struct StoppedController {
     me: NodeId,
     log: MetadataLog,
     image: MetadataImage,
-    bad_tail: BadTail,
 }
 
 impl StoppedController {
@@ -55,31 +54,12 @@ impl StoppedController {
         log_dir: &Path,
         me: NodeId,
     ) -> Result<Option<StoppedController>, QuorumError> {
-        StoppedController::open_with(disk, log_dir, me, BadTail::Truncate)
-    }
-
-    /// Like [`StoppedController::open`], for a dry run: an unreadable end of the log stays in its file.
-    #[doc(hidden)]
-    pub fn inspect(
-        disk: Arc<dyn Disk>,
-        log_dir: &Path,
-        me: NodeId,
-    ) -> Result<Option<StoppedController>, QuorumError> {
-        StoppedController::open_with(disk, log_dir, me, BadTail::Keep)
-    }
-
-    fn open_with(
-        disk: Arc<dyn Disk>,
-        log_dir: &Path,
-        me: NodeId,
-        bad_tail: BadTail,
-    ) -> Result<Option<StoppedController>, QuorumError> {
         let dir = log_dir.join(METADATA_LOG_DIR);
         // One that is not there would be made.
         if !disk.exists(&dir) {
             return Ok(None);
         }
-        let log = MetadataLog::open_with(Arc::clone(&disk), &dir, u64::MAX, bad_tail)?;
+        let log = MetadataLog::open(Arc::clone(&disk), &dir, u64::MAX)?;
         if is_before_leaders(log.contents.last_log_id()) {
             return Ok(None);
         }
@@ -87,13 +67,20 @@ impl StoppedController {
         apply_stored(&*disk, &dir, &log, &mut applier)?;
         applier.check_levels()?;
         let image = applier.image().clone();
-        Ok(Some(StoppedController { disk, dir, me, log, image, bad_tail }))
+        Ok(Some(StoppedController { disk, dir, me, log, image }))
     }
 
     /// Returns the size of the incomplete or corrupt end that the log had when it was opened.
     #[doc(hidden)]
     pub fn bad_tail_bytes(&self) -> u64 {
         self.log.bad_tail_bytes
+    }
+
+    /// Returns a message if the log lacks records that were synced. Blocks.
+    #[doc(hidden)]
+    pub fn missing_records(&self) -> Result<Option<String>, QuorumError> {
+        let missing = lost_state::missing_records(&*self.disk, &self.dir, &self.log)?;
+        Ok(missing.map(|what| format!("The metadata log {what}.")))
     }
 
     /// All that is in the log, committed or not.
@@ -111,8 +98,7 @@ impl StoppedController {
 
     /// Makes this controller the only voter, which is `voter`. Durable on return. Blocks.
     pub fn go_on_alone(self, voter: Voter, now: Ms) -> Result<(), QuorumError> {
-        let StoppedController { disk, dir, me, log, image, bad_tail } = self;
-        assert_eq!(bad_tail, BadTail::Truncate, "the log was opened for a dry run");
+        let StoppedController { disk, dir, me, log, image } = self;
         let voted = quorum_state::highest_epoch(&*disk, &dir)?.unwrap_or(0);
         let last = log.contents.last_log_id().map_or(0, |last| term_of(&last));
         let term = voted.max(last) + EPOCHS_SKIPPED as u64;

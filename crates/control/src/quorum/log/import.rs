@@ -16,7 +16,7 @@ use super::contents::Start;
 use super::scan::scan;
 use super::start_file::{START_FILE, start_text};
 use super::stored_batch::{ReadError, read_batch};
-use super::{BadTail, MetadataLog, MetadataLogError, Segment, at_path, segment_name};
+use super::{MetadataLog, MetadataLogError, Segment, at_path, segment_name};
 use crate::env::disk::{OpenMode, replace_file};
 use crate::env::{Disk, File};
 use crate::quorum::types::log_id;
@@ -28,20 +28,21 @@ use crate::wire::records::{BatchBuilder, Records};
 /// How many bytes of a rewritten segment are buffered before they are written.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Imports the log in `dir` if Kafka wrote it last, and changes nothing otherwise. Blocks.
-pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), MetadataLogError> {
+/// Imports the log in `dir` if Kafka wrote it last, and changes nothing otherwise. Returns the size of the unreadable end that it
+/// truncated. Blocks.
+pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<u64, MetadataLogError> {
     let state = dir.join(quorum_state::FILE_NAME);
     let Some(kafka_epoch) = quorum_state::kafka_epoch(&**disk, dir).map_err(at_path(&state))? else {
-        return Ok(());
+        return Ok(0);
     };
     let newest = snapshot::list(&**disk, dir).map_err(at_path(dir))?.pop().filter(|id| id.end > 0);
     // A broker without the controller role never replaces Kafka's `quorum-state`, so a later epoch shows that it already follows ottla.
     if newest.is_some_and(|id| id.epoch > kafka_epoch) {
-        return Ok(());
+        return Ok(0);
     }
     let found = scan(&**disk, dir, newest, |_, _| Ok(()))?;
     if found.last_epoch > kafka_epoch {
-        return Ok(());
+        return Ok(0);
     }
     // An existing start file is from before the cluster went back to Kafka, which does not maintain it.
     let path = dir.join(START_FILE);
@@ -55,7 +56,7 @@ pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), 
         }
         None => remove_if_present(&**disk, &path).map_err(at_path(&path))?,
     }
-    let log = MetadataLog::recover(Arc::clone(disk), dir, u64::MAX, BadTail::Truncate)?;
+    let log = MetadataLog::recover(Arc::clone(disk), dir, u64::MAX)?;
     for base in log.segments_to_split() {
         log.split_segment(base).map_err(at_path(&dir.join(segment_name(base))))?;
     }
@@ -65,7 +66,7 @@ pub(super) fn import_from_kafka(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), 
         dir.display(),
         found.last_epoch
     );
-    Ok(())
+    Ok(log.bad_tail_bytes)
 }
 
 impl MetadataLog {

@@ -47,7 +47,6 @@ use crate::types::{LeaderEpoch, Offset};
 pub(super) use contents::Contents;
 pub(super) use memory::{Kept, MemoryLog};
 pub(super) use scan::scan;
-pub(super) use tail::BadTail;
 
 /// Largest file of a segment, whatever the configuration says; keeps positions and memory in bounds.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;

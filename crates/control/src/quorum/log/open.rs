@@ -8,7 +8,7 @@ use super::contents::{Contents, Start};
 use super::import::import_from_kafka;
 use super::start_file::START_FILE;
 use super::stored_batch::{ReadError, is_torn_end, read_batch};
-use super::tail::{BadTail, TailFault};
+use super::tail::TailFault;
 use super::{
     MetadataLog, MetadataLogError, Place, SEGMENT_BYTES_MAX, Segment, at_path, segment_bases, segment_name,
 };
@@ -27,22 +27,14 @@ impl MetadataLog {
         dir: &Path,
         segment_bytes: u64,
     ) -> Result<MetadataLog, MetadataLogError> {
-        MetadataLog::open_with(disk, dir, segment_bytes, BadTail::Truncate)
-    }
-
-    /// Like [`MetadataLog::open`], with a choice for an unreadable end.
-    pub(in crate::quorum) fn open_with(
-        disk: Arc<dyn Disk>,
-        dir: &Path,
-        segment_bytes: u64,
-        bad_tail: BadTail,
-    ) -> Result<MetadataLog, MetadataLogError> {
         disk.create_dir_all(dir).map_err(at_path(dir))?;
         if let Some(parent) = dir.parent() {
             disk.sync_dir(parent).map_err(at_path(parent))?;
         }
-        import_from_kafka(&disk, dir)?;
-        MetadataLog::recover(disk, dir, segment_bytes, bad_tail)
+        let truncated_bytes = import_from_kafka(&disk, dir)?;
+        let mut log = MetadataLog::recover(disk, dir, segment_bytes)?;
+        log.bad_tail_bytes += truncated_bytes;
+        Ok(log)
     }
 
     /// Loads the segments in `dir`, and completes whatever a crash interrupted.
@@ -50,7 +42,6 @@ impl MetadataLog {
         disk: Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
-        bad_tail: BadTail,
     ) -> Result<MetadataLog, MetadataLogError> {
         let mut log = MetadataLog {
             segment_bytes: segment_bytes.clamp(1 << 10, SEGMENT_BYTES_MAX),
@@ -96,7 +87,7 @@ impl MetadataLog {
         let snapshot_end = snapshots.last().map_or(0, |newest| newest.end);
         let last = bases.last().copied();
         for base in bases {
-            log.load_segment(base, if Some(base) == last { snapshot_end } else { Offset::MAX }, bad_tail)?;
+            log.load_segment(base, if Some(base) == last { snapshot_end } else { Offset::MAX })?;
         }
         if start.is_none() && log.contents.start.offset > 0 {
             // Its term is that of the first batch at most, which is what matters for order.
@@ -124,12 +115,7 @@ impl MetadataLog {
     }
 
     /// Reads one segment and takes its batches in. Those before offset `synced` were on the disk, so they cannot be torn.
-    fn load_segment(
-        &mut self,
-        base: Offset,
-        synced: Offset,
-        bad_tail: BadTail,
-    ) -> Result<(), MetadataLogError> {
+    fn load_segment(&mut self, base: Offset, synced: Offset) -> Result<(), MetadataLogError> {
         let path = self.dir.join(segment_name(base));
         let file = self.disk.open_secret(&path, OpenMode::Write).map_err(at_path(&path))?;
         let len = file.len().map_err(at_path(&path))?;
@@ -149,7 +135,6 @@ impl MetadataLog {
         let mut position = 0u64;
         let mut good = 0u64;
         let mut last_batch = 0u64;
-        let mut tail_fault = None;
         while position < len {
             let whole = match read_batch(&*file, position, len) {
                 Ok(whole) => whole,
@@ -159,7 +144,7 @@ impl MetadataLog {
                         return Err(damaged(position, what));
                     }
                     let fault = TailFault::of(&*file, position, len).map_err(at_path(&path))?;
-                    tail_fault = Some((fault, what));
+                    self.truncate_tail((&*file, &path), position, fault, &what)?;
                     break;
                 }
             };
@@ -171,7 +156,7 @@ impl MetadataLog {
             let is_tail = next >= synced && position + whole.len() as u64 == len;
             if is_tail && position > 0 && !self.can_follow(&header, next) {
                 let what = "the last batch has an impossible offset or epoch";
-                tail_fault = Some((TailFault::Corrupt, what.to_owned()));
+                self.truncate_tail((&*file, &path), position, TailFault::Corrupt, what)?;
                 break;
             }
             if header.base_offset() != next {
@@ -198,13 +183,9 @@ impl MetadataLog {
             good = position;
         }
         self.bad_tail_bytes += len - good;
-        let to_truncate = tail_fault.filter(|_| bad_tail == BadTail::Truncate);
-        if let Some((fault, what)) = &to_truncate {
-            self.truncate_tail((&*file, &path), position, *fault, what)?;
-        }
         self.contents.end = self.contents.end.max(next);
         self.segments.insert(base, Segment { last_batch, ..Segment::new(file, good) });
-        if to_truncate.is_some() {
+        if good < len {
             // What was reserved behind the torn end went with it.
             self.keep_room();
         }

@@ -16,14 +16,6 @@ pub(super) const SYNC_WINDOW_BYTES: u64 = 1 << 20;
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 
-/// What opening the log does with an unreadable end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::quorum) enum BadTail {
-    Truncate,
-    /// It stays in the file, so the log must only be read.
-    Keep,
-}
-
 /// Why the end of a segment is unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TailFault {
