@@ -66,8 +66,10 @@ def config_of(broker, topic):
     return {key: entry.value for key, entry in answered(lambda: admin_at(broker.bootstrap).describe_configs([resource])[resource].result(90)).items()}
 
 
-def test_a_worker_that_is_killed_copies_each_line_once(new_broker, tmp_path):
+def test_a_worker_that_is_killed_copies_each_line_once(new_broker, tools, tmp_path):
     broker = new_broker("connect")
+    # With version 2, the Java producer can send EndTxn before its records, which fails the task. See docs/guides/clients.md.
+    tools.ok("kafka-features", "--bootstrap-server", broker.bootstrap, "downgrade", "--feature", "transaction.version=1")
     create_topics(broker, "lines")
     source, sink, wanted = tmp_path / "source", tmp_path / "sink", [str(n) for n in range(5000)]
     # The connector lets go of lines while it reads on, which it does as long as there is more than its buffer holds.
