@@ -121,6 +121,10 @@ pub(crate) fn run(args: &Args) -> bool {
 fn further_checks(phases: &Phases, can_fuzz: bool, checks: &mut Tally) -> Tally {
     let (fuzzed, shipped) = std::thread::scope(|scope| {
         let installs = scope.spawn(|| phases.run("both installs", || tally_of(check_install::check())));
+        // These mostly wait, which leaves the cores to the installs.
+        checks.merge(phases.run("runbooks", || pytest(&built_for_tests("ottla"), &RUNBOOKS)));
+        checks.merge(phases.run("long mirroring tests", long_mirroring_tests));
+        checks.merge(phases.run("Helm chart", helm_chart));
         let counts = phases.run("instruction counts", instruction_counts::check);
         checks.merge(tally_of([("instruction counts", counts)]));
         let shipped = phases.run("build as shipped", build_as_shipped);
@@ -135,9 +139,6 @@ fn further_checks(phases: &Phases, can_fuzz: bool, checks: &mut Tally) -> Tally 
         }),
         Err(why) => tally_of([("shipped build", Outcome::Failed(why))]),
     });
-    checks.merge(phases.run("runbooks", || pytest(&built_for_tests("ottla"), &RUNBOOKS)));
-    checks.merge(phases.run("long mirroring tests", long_mirroring_tests));
-    checks.merge(phases.run("Helm chart", helm_chart));
     fuzzed
 }
 
