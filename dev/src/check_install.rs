@@ -151,9 +151,9 @@ impl Drop for Node {
 
 /// Starts a node and returns it with its address.
 fn start(binary: &Path, scratch: &Path) -> Fallible<(Node, String)> {
-    // Below the ephemeral ports, so that no client takes one before the node does. The controller needs the next port.
+    // Below the ephemeral ports and those of the compatibility tests, which run at the same time. The controller needs the next port.
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let port = (27_092..28_000).find(|port| is_free(*port) && is_free(port + 1)).ok_or("no free port")?;
+    let port = (9_592..9_999).find(|port| is_free(*port) && is_free(port + 1)).ok_or("no free port")?;
     let address = format!("127.0.0.1:{port}");
     let log_path = scratch.join("node.log");
     let log = fs::File::create(&log_path)?;
