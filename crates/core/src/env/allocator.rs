@@ -45,6 +45,12 @@ impl Allocator {
             }
         });
     }
+
+    /// Returns the memory that this thread has freed to the operating system now. mimalloc would keep it for a second or longer.
+    #[doc(hidden)]
+    pub fn release_now() {
+        release_free_pages();
+    }
 }
 
 /// Releases the empty pages of this thread, and purges those that any thread has released.

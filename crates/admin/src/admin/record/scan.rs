@@ -39,10 +39,14 @@ impl Cursor {
             let (start, end): (Offset, Offset) = (start.parse().ok()?, end.parse().ok()?);
             (0..=end).contains(&start).then_some((partition.parse().ok()?, start..end))
         };
-        let entries = text.split_terminator('.').map(entry).collect::<Option<_>>();
-        entries
-            .map(Cursor)
-            .ok_or_else(|| AdminError::Usage("Invalid cursor: start the search again".to_owned()))
+        let invalid = || AdminError::Usage("Invalid cursor: start the search again".to_owned());
+        // `collect` would first copy all entries to a growing list, which takes more memory than the map.
+        let mut ranges = BTreeMap::new();
+        for item in text.split_terminator('.') {
+            let (partition, range) = entry(item).ok_or_else(invalid)?;
+            ranges.insert(partition, range);
+        }
+        Ok(Cursor(ranges))
     }
 
     /// Drops the offsets that the logs no longer have. A partition that `extent` lacks keeps its range.

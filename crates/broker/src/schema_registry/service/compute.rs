@@ -7,11 +7,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::quotas::Tenant;
-use crate::env::Tasks;
+use crate::env::{Allocator, Tasks};
 use crate::schema_registry::state::RegistryError;
 use crate::security::lanes::Lanes;
 
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A job that takes this long may have allocated megabytes. An ordinary schema takes far less time.
+const LARGE_JOB: Duration = Duration::from_millis(20);
 
 pub(super) struct ComputeQueue {
     tasks: Tasks,
@@ -66,12 +68,23 @@ impl SharedQueue {
         }
         let job = move || {
             let (_lane, began) = (lane, Instant::now());
-            let result = job();
+            let result = releasing_memory(job);
             tenant.record_cpu_time(began.elapsed());
             result
         };
         self.queue.run(job).await
     }
+}
+
+/// Runs `job`, and releases the memory that a large one has freed. A registration parses its schema in several jobs on different
+/// threads, whose peaks would otherwise add up.
+pub(super) fn releasing_memory<R>(job: impl FnOnce() -> R) -> R {
+    let began = Instant::now();
+    let result = job();
+    if began.elapsed() >= LARGE_JOB {
+        Allocator::release_now();
+    }
+    result
 }
 
 async fn acquire(threads: Arc<Semaphore>) -> Result<OwnedSemaphorePermit, RegistryError> {

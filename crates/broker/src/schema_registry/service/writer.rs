@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::compute::ComputeQueue;
+use super::compute::{ComputeQueue, releasing_memory};
 use super::log_read::committed_end;
 use super::submit::invalid_json;
 use super::{SCHEMAS_TOPIC, SchemaRegistry};
@@ -130,7 +130,7 @@ impl SchemaRegistry {
             let batches = pack(&records, now, batch_bytes_max)?;
             Ok(Decision { batches, result, written_bytes: quota_bytes(&records) })
         };
-        self.writer.decisions.run(job).await?
+        self.writer.decisions.run(move || releasing_memory(job)).await?
     }
 
     async fn commit(

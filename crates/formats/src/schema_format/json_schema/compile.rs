@@ -104,6 +104,8 @@ impl<'a> Compiler<'a> {
 
     fn add(&mut self, keyword: Keyword, subschemas: &[&Value<'_>]) -> Result<(), SchemaError> {
         let mut rule = Rule::new(keyword, Vec::with_capacity(subschemas.len()));
+        // Growing step by step would leave as much memory behind as the list takes.
+        self.pending.reserve(subschemas.iter().filter(|it| !it.members().is_empty()).count());
         for subschema in subschemas {
             rule.children.push(self.node(subschema)?);
         }
