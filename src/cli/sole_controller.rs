@@ -193,5 +193,12 @@ mod tests {
         assert!(env.disk.metadata(&segment).unwrap().len > corrupt.len() as u64, "the batches are split");
         let after = epochs();
         assert!(after.0 > before.0 && after.1 > before.1, "{after:?}");
+
+        // The recovery also succeeds on a corrupt log that needs no conversion.
+        env.disk.remove_dir_all(&log).unwrap();
+        env.disk.create_dir_all(&log).unwrap();
+        replace_file(&*env.disk, &segment, &corrupt).unwrap();
+        assert!(mend(true).unwrap().contains("incomplete or corrupt"));
+        assert_eq!(epochs(), after);
     }
 }
