@@ -94,6 +94,43 @@ impl fmt::Display for Json {
     }
 }
 
+/// Prints `text` as [`Json::write`] does. A tree takes ten times the memory of the text, so it is built only if needed.
+pub(super) fn compact(text: &str) -> Result<String, SchemaError> {
+    compact_tokens(text).map_or_else(|| Ok(Json::parse(text)?.to_string()), Ok)
+}
+
+/// Returns `None` if the text is not strict JSON, is nested too deeply or repeats a key.
+fn compact_tokens(text: &str) -> Option<String> {
+    check_syntax(text).ok()?;
+    let mut out = String::with_capacity(Tokens::new(text).map(str::len).sum());
+    // Each open array or object has a list of where its keys are in `out`.
+    let (mut open, mut previous) = (Vec::<Vec<(usize, usize)>>::new(), 0);
+    for token in Tokens::new(text) {
+        match token {
+            "[" | "{" if open.len() == SCHEMA_DEPTH_MAX => return None,
+            "[" | "{" => open.push(Vec::new()),
+            ":" => open.last_mut()?.push((previous, out.len())),
+            "]" | "}" => {
+                let (mut keys, key) =
+                    (open.pop()?, |&(start, end): &(usize, usize)| &out.as_bytes()[start..end]);
+                keys.sort_unstable_by_key(key);
+                if keys.array_windows().any(|[a, b]| key(a) == key(b)) {
+                    return None;
+                }
+            }
+            _ => {}
+        }
+        previous = out.len();
+        if token.contains('\\') {
+            write_string(&mut out, &serde_json::from_str::<String>(token).ok()?);
+        } else {
+            out.push_str(token);
+        }
+    }
+    out.shrink_to_fit();
+    Some(out)
+}
+
 /// Appends a string in quotes. The escapes are Jackson's, which has upper-case hex digits where serde_json has lower-case ones.
 pub(crate) fn write_string(out: &mut String, mut text: &str) {
     out.push('"');
@@ -263,6 +300,25 @@ mod tests {
         assert_eq!(json.to_string(), r#"{"b":[1.50,-0,1e999,null,true],"a":{"z":"é/\u001F\\","y":[]}}"#);
         json.sort_keys();
         assert_eq!(json.to_string(), r#"{"a":{"y":[],"z":"é/\u001F\\"},"b":[1.50,-0,1e999,null,true]}"#);
+    }
+
+    #[test]
+    fn compacting_equals_printing_the_tree() {
+        let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+        for (text, needs_tree) in [
+            (r#" {"b": [1.50, -0, {"b": null}], "a": {"b": "\u00e9\/\u001f\\:", "": [ ]}} "#, false),
+            (r#"{"c":1,"a":{"x":2},"c":3}"#, true),
+            (r#"[{"a":1,"\u0061":2}]"#, true),
+            (r#"["\ud800"]"#, true),
+            ("[\"\t\"]", true),
+            ("{} 1", true),
+            ("\u{feff}1", true),
+            (&nested(SCHEMA_DEPTH_MAX), false),
+            (&nested(SCHEMA_DEPTH_MAX + 1), true),
+        ] {
+            assert_eq!(compact(text), Json::parse(text).map(|it| it.to_string()), "{text}");
+            assert_eq!(compact_tokens(text).is_none(), needs_tree, "{text}");
+        }
     }
 
     #[test]

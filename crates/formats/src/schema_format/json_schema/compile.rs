@@ -30,9 +30,11 @@ struct Compiler<'a> {
     rules: Vec<Rule>,
 }
 
-pub(super) fn compile(source: SchemaSource<'_>) -> Result<Graph, SchemaError> {
+/// Returns the graph and the schema's `title`.
+pub(super) fn compile(source: SchemaSource<'_>) -> Result<(Graph, Option<String>), SchemaError> {
     let mut parsed_size = CompiledSize(0);
     let root = parse_document("the schema", source.text, &mut parsed_size)?;
+    let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
     let mut references = Vec::new();
     for reference in source.references {
         references.push((
@@ -69,7 +71,7 @@ pub(super) fn compile(source: SchemaSource<'_>) -> Result<Graph, SchemaError> {
     for id in 0..compiler.nodes.len() {
         compiler.simplify_unevaluated(id)?;
     }
-    Ok(Graph { nodes: compiler.nodes, root, memory_bytes: compiler.documents.size.0 })
+    Ok((Graph { nodes: compiler.nodes, root, memory_bytes: compiler.documents.size.0 }, title))
 }
 
 fn parse_document<'a>(name: &str, text: &'a str, size: &mut CompiledSize) -> Result<Value<'a>, SchemaError> {

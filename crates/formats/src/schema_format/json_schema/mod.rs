@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use self::graph::Graph;
 use self::value::Value;
-use super::json_text::{Json, Tokens, check_syntax};
+use super::json_text::{Json, Tokens, check_syntax, compact};
 use super::limits::{DECODED_BYTES_MAX, PAYLOAD_DEPTH_MAX};
 use super::{
     Budget, CompatibilityPolicy, Incompatibility, KeyLevel, PayloadError, PrintStyle, Schema, SchemaError,
@@ -42,12 +42,9 @@ struct JsonSchema {
 }
 
 pub(super) fn parse(source: SchemaSource<'_>) -> Result<Arc<dyn Schema>, SchemaError> {
-    let json = Json::parse(source.text)?;
-    let title = json.get("title").and_then(Json::as_str).map(str::to_owned);
-    let canonical = json.to_string();
-    // The compiler builds a tree of its own.
-    drop(json);
-    Ok(Arc::new(JsonSchema { canonical, title, graph: compile::compile(source)? }))
+    let canonical = compact(source.text)?;
+    let (graph, title) = compile::compile(source)?;
+    Ok(Arc::new(JsonSchema { canonical, title, graph }))
 }
 
 impl Schema for JsonSchema {
