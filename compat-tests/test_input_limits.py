@@ -554,6 +554,13 @@ def test_a_seek_cannot_repeat_a_topic_or_a_partition(idle_node, topics, repeated
     node.is_reusable = True
 
 
+def test_the_console_does_not_send_a_schema_whose_escapes_exceed_the_body_limit(idle_node):
+    fields = {"subject": "new", "schema": lambda _: CONTROLS(MIB)}
+    status, text = to_console(idle_node(INPUTS[0]), "/console/schemas/new", fields, BODY)()
+    assert status == 400 and f"exceeds the limit of {BODY} bytes" in text and "(registry error 42209)" in text
+    assert "bytes with JSON escapes" in text, "the request has reached the registry"
+
+
 @contextlib.contextmanager
 def second_client(node):
     """Yields the seconds that each of its turns has taken. The last turn begins after the block."""

@@ -3,6 +3,8 @@
 use super::schema::{PayloadError, SchemaError};
 
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// The maximum size of a request body in the built-in registry; see `schema-registry-api.md`. The largest schema fits with its usual escapes.
+pub const REGISTRY_BODY_BYTES_MAX: usize = 4 << 20;
 /// Direct and indirect references of one schema.
 pub const REFERENCES_MAX: usize = 1_000;
 pub const REFERENCED_BYTES_MAX: usize = 8 << 20;

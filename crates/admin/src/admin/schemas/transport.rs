@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::messages::schema_registry::SchemaRegistryCallRequest;
+use crate::schema_format::limits::REGISTRY_BODY_BYTES_MAX;
 use crate::telemetry::text::shortened;
 use crate::types::ErrorCode;
 
@@ -30,6 +31,18 @@ impl Transport for AdminClient {
         body: &'a str,
     ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
         Box::pin(async move {
+            // Sending copies the body several times, and the console runs in the broker's process. The error code is the registry's own.
+            if body.len() > REGISTRY_BODY_BYTES_MAX {
+                let message = format!(
+                    "The request body exceeds the limit of {REGISTRY_BODY_BYTES_MAX} bytes: it has {} bytes with JSON escapes",
+                    body.len()
+                );
+                return interpret(
+                    422,
+                    json!({"error_code": 42209, "message": message}).to_string().as_bytes(),
+                    &[],
+                );
+            }
             let body = Bytes::copy_from_slice(body.as_bytes());
             let request =
                 SchemaRegistryCallRequest { method: method.to_owned(), path: path.to_owned(), body };

@@ -103,7 +103,8 @@ pub(super) async fn read(head: &Parts, body: Body, limits: FormLimits) -> Result
 
 /// Copies each frame and drops it. A frame of one byte would otherwise keep a whole read buffer of the connection allocated.
 async fn read_body(mut body: Body, limits: FormLimits) -> Result<Vec<u8>, Rejection> {
-    if body.size_hint().lower() > limits.bytes_max as u64 {
+    let announced = body.size_hint().lower();
+    if announced > limits.bytes_max as u64 {
         return Err(limits.exceeded());
     }
     let mut bytes = Vec::new();
@@ -113,7 +114,14 @@ async fn read_body(mut body: Body, limits: FormLimits) -> Result<Vec<u8>, Reject
         if length > limits.bytes_max {
             return Err(limits.exceeded());
         }
-        bytes.reserve_exact(length.next_power_of_two().min(limits.bytes_max) - bytes.len());
+        // The allocator keeps each outgrown buffer for a while, so doubling ends once an eighth of the announced length has arrived.
+        // A client cannot reserve memory with `Content-Length` alone.
+        let capacity = if (length..=8 * length).contains(&(announced as usize)) {
+            announced as usize
+        } else {
+            length.next_power_of_two().min(limits.bytes_max)
+        };
+        bytes.reserve_exact(capacity - bytes.len());
         bytes.extend_from_slice(&data);
     }
     Ok(bytes)
