@@ -5,15 +5,12 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
 use super::routes::{self, Route};
-use crate::env::Allocator;
 use crate::schema_format::PrintStyle;
 use crate::schema_format::limits::REGISTRY_BODY_BYTES_MAX;
 use crate::schema_registry::state::{DEFAULT_CONTEXT, Deleted, RegistryError, qualify};
 use crate::telemetry::text::{escaped, shortened};
 
 pub const BODY_BYTES_MAX: usize = REGISTRY_BODY_BYTES_MAX;
-/// The allocator retains the buffers that a body has outgrown. For a body at least this large, they are released before the schema is parsed.
-const LARGE_BODY_BYTES: usize = 1 << 20;
 /// The path with its query.
 const TARGET_BYTES_MAX: usize = 16 << 10;
 const PARAMETERS_MAX: usize = 128;
@@ -123,11 +120,8 @@ impl RestRequest {
             return Err(body_too_large(bytes_max));
         }
         let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
-        let decoded = serde_json::from_slice(body);
-        if body.len() >= LARGE_BODY_BYTES {
-            Allocator::release_now();
-        }
-        decoded.map_err(|error| bad_request(&format!("The request body is not valid: {error}")))
+        serde_json::from_slice(body)
+            .map_err(|error| bad_request(&format!("The request body is not valid: {error}")))
     }
 }
 

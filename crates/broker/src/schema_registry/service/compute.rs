@@ -1,6 +1,7 @@
 //! Runs expensive jobs on a bounded number of threads.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -39,6 +40,28 @@ impl ComputeQueue {
         let cause = "The request was aborted: the broker is stopping, or its log reports a panic";
         result.ok_or_else(|| RegistryError::new(RegistryError::STORE, cause))
     }
+
+    /// Also releases the free memory of the whole process at intervals, while a large job runs and its caller waits. The allocator would
+    /// retain it for up to a second, so the trees that a job builds one after another would add up.
+    pub(super) async fn run_with_periodic_release<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, RegistryError> {
+        let started = Arc::new(OnceLock::<Instant>::new());
+        let start = Arc::clone(&started);
+        let mut running = pin!(self.run(move || {
+            start.get_or_init(Instant::now);
+            job()
+        }));
+        loop {
+            if let Ok(result) = timeout(LARGE_JOB, &mut running).await {
+                return result;
+            }
+            if started.get().is_some_and(|it| it.elapsed() >= LARGE_JOB) {
+                Allocator::release_now();
+            }
+        }
+    }
 }
 
 /// A queue for the jobs of clients. No principal gets its last thread.
@@ -72,7 +95,7 @@ impl SharedQueue {
             tenant.record_cpu_time(began.elapsed());
             result
         };
-        self.queue.run(job).await
+        self.queue.run_with_periodic_release(job).await
     }
 }
 

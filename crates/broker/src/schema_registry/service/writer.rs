@@ -130,7 +130,7 @@ impl SchemaRegistry {
             let batches = pack(&records, now, batch_bytes_max)?;
             Ok(Decision { batches, result, written_bytes: quota_bytes(&records) })
         };
-        self.writer.decisions.run(move || releasing_memory(job)).await?
+        self.writer.decisions.run_with_periodic_release(move || releasing_memory(job)).await?
     }
 
     async fn commit(
