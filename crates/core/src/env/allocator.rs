@@ -46,9 +46,12 @@ impl Allocator {
         });
     }
 
-    /// Returns the memory that this thread has freed to the operating system now. mimalloc would keep it for a second or longer.
+    /// Returns the free memory of the whole process to the operating system now, except the pages that other threads still own.
+    /// mimalloc would keep it for a second or longer. Any thread that reuses the memory incurs page faults, so callers limit their rate.
     #[doc(hidden)]
     pub fn release_now() {
+        // mimalloc ignores the call on a thread that has never allocated.
+        drop(std::hint::black_box(Box::new(0_u8)));
         release_free_pages();
     }
 }

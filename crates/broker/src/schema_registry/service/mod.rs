@@ -11,6 +11,7 @@ mod catch_up;
 mod cluster;
 mod compute;
 mod log_read;
+mod memory_release;
 mod outside_registry;
 mod quotas;
 mod reader;
@@ -28,6 +29,7 @@ pub(crate) use self::cache::SchemaCache;
 use self::catch_up::ReaderHandle;
 pub use self::cluster::RegistryCluster;
 use self::compute::{ComputeQueue, SharedQueue};
+use self::memory_release::MemoryReleaser;
 pub(crate) use self::outside_registry::OUTSIDE_PROTOCOL_TYPE;
 pub(crate) use self::quotas::Tenant;
 use self::quotas::{QuotaTurn, WriteThrottles};
@@ -38,7 +40,7 @@ use self::trusted_groups::TrustedGroups;
 use self::writer::Writer;
 use super::state::{RegistryError, RegistryState};
 use super::validation::ValidationState;
-use crate::env::Env;
+use crate::env::{Allocator, Env};
 use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
 use crate::types::{ErrorCode, Offset};
 
@@ -57,6 +59,7 @@ pub struct SchemaRegistry {
     request_queue: SharedQueue,
     lookup_queue: SharedQueue,
     produce_queue: ComputeQueue,
+    releaser: Arc<MemoryReleaser>,
 }
 
 /// The source of the registry's metrics and health.
@@ -79,6 +82,7 @@ pub struct RegistryStatus {
 impl SchemaRegistry {
     pub fn new(env: &Env, cluster: RegistryCluster) -> Arc<SchemaRegistry> {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        let releaser = MemoryReleaser::new(&env.tasks, Allocator::release_now);
         Arc::new_cyclic(|this| SchemaRegistry {
             env: env.clone(),
             validation: ValidationState::new(workers.max(2)),
@@ -91,10 +95,11 @@ impl SchemaRegistry {
             submissions: Submissions::new(),
             writer: Writer::new(&env.tasks),
             write_throttles: WriteThrottles::new(),
-            request_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
-            lookup_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2)),
+            request_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2), &releaser),
+            lookup_queue: SharedQueue::new(&env.tasks, (workers / 4).max(2), &releaser),
             // No principal gets the last thread.
             produce_queue: ComputeQueue::new(&env.tasks, workers.max(2) + 1),
+            releaser,
         })
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::compute::{ComputeQueue, releasing_memory};
+use super::compute::ComputeQueue;
 use super::log_read::committed_end;
 use super::submit::invalid_json;
 use super::{SCHEMAS_TOPIC, SchemaRegistry};
@@ -124,13 +124,15 @@ impl SchemaRegistry {
         batch_bytes_max: usize,
     ) -> Result<Decision, RegistryError> {
         let (cache, now) = (Arc::clone(&self.cache), self.env.clock.now());
+        let releaser = Arc::clone(&self.releaser);
         let job = move || {
+            let _running = releaser.track_job();
             let command = serde_json::from_slice(&command).map_err(invalid_json)?;
             let (records, result) = decide(&state, &command, &*cache, now)?;
             let batches = pack(&records, now, batch_bytes_max)?;
             Ok(Decision { batches, result, written_bytes: quota_bytes(&records) })
         };
-        self.writer.decisions.run_with_periodic_release(move || releasing_memory(job)).await?
+        self.writer.decisions.run(job).await?
     }
 
     async fn commit(
