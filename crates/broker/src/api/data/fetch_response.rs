@@ -173,7 +173,10 @@ impl Writer {
     }
 
     fn partition_tags(&mut self, read: &PartitionRead) {
-        let tags = u32::from(read.diverging_epoch.is_some()) + u32::from(read.current_leader.is_some());
+        // As in Kafka, the leader is named only in versions that can carry its endpoint. kafka-python 3.0.12 never fetches from a
+        // broker again once it has tried to do so without knowing the address.
+        let current_leader = read.current_leader.filter(|_| self.version >= NODE_ENDPOINTS_FROM);
+        let tags = u32::from(read.diverging_epoch.is_some()) + u32::from(current_leader.is_some());
         put_varint(&mut self.buffer, tags);
         // Both structures are a node or epoch, an offset or epoch, and no tags of their own.
         if let Some((epoch, end_offset)) = read.diverging_epoch {
@@ -183,7 +186,7 @@ impl Writer {
             self.buffer.put_i64(end_offset);
             self.no_tags();
         }
-        if let Some((leader, epoch)) = read.current_leader {
+        if let Some((leader, epoch)) = current_leader {
             put_varint(&mut self.buffer, 1);
             put_varint(&mut self.buffer, 4 + 4 + 1);
             self.buffer.put_i32(leader);
