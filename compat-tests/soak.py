@@ -128,9 +128,15 @@ def consume_librdkafka(group, bootstrap, journal, stop):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False,
                          "partition.assignment.strategy": "cooperative-sticky", "session.timeout.ms": 10_000, "heartbeat.interval.ms": 500,
                          "reconnect.backoff.max.ms": 500, "log_level": 0, "check.crcs": True})
-    consumer.subscribe([TOPIC])
+    # An offset stays here until its commit is acknowledged, because no further record may follow it.
+    done = {}
+
+    def revoked(_consumer, partitions):
+        for tp in partitions:
+            done.pop(tp.partition, None)
+
+    consumer.subscribe([TOPIC], on_revoke=revoked, on_lost=revoked)
     while not stop.exists():
-        done = {}
         for message in consumer.consume(500, 0.2):
             if message.error() is None:
                 journal.write("seen", *seen(message.value().decode()), message.partition(), message.offset())
@@ -140,6 +146,7 @@ def consume_librdkafka(group, bootstrap, journal, stop):
                 for answer in consumer.commit(offsets=[TopicPartition(TOPIC, p, o) for p, o in done.items()], asynchronous=False):
                     if answer.error is None:
                         journal.write("committed", answer.partition, answer.offset)
+                        del done[answer.partition]
             except KafkaException:
                 pass  # not acknowledged, so not promised
     consumer.close()
@@ -152,20 +159,28 @@ def consume_kafka_python(group, bootstrap, journal, stop):
 
     # What comes after the last record that was seen, of the partitions that this member has.
     positions = {}
+    # An offset stays here until its commit is acknowledged, because no further record may follow it.
+    done = {}
 
     class Rebalanced(ConsumerRebalanceListener):
         def on_partitions_revoked(self, revoked):
             positions.clear()
+            done.clear()
 
         def on_partitions_assigned(self, assigned):
-            positions.clear()
+            # The client keeps its positions across a rebalance, although they may be ahead of the committed offsets or behind them.
+            nonlocal must_go_back
+            must_go_back = True
+            self.on_partitions_revoked(assigned)
 
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False,
                              session_timeout_ms=10_000, heartbeat_interval_ms=500, request_timeout_ms=15_000, reconnect_backoff_max_ms=500, max_poll_records=500)
     consumer.subscribe([TOPIC], listener=Rebalanced())
+    # Without the metadata, the member has to rejoin and can drop that assignment (docs/guides/clients.md).
+    until("the consumer has the topic's metadata", lambda: consumer.partitions_for_topic(TOPIC), PROGRESS_SECONDS)
     must_go_back = False
     while not stop.exists():
-        done = {}
+        polled = None
         try:
             if must_go_back:
                 # Its poll moves positions on first and asks for more then; when that fails, for a broker is gone from the
@@ -173,9 +188,10 @@ def consume_kafka_python(group, bootstrap, journal, stop):
                 for tp in consumer.assignment():
                     at = positions.get(tp) or consumer.committed(tp)
                     consumer.seek(tp, at) if at else consumer.seek_to_beginning(tp)
-            must_go_back = True
-            polled = consumer.poll(timeout_ms=200)
             must_go_back = False
+            polled = consumer.poll(timeout_ms=200)
+            if must_go_back:
+                continue
             for tp, records in polled.items():
                 for record in records:
                     journal.write("seen", *seen(record.value.decode()), record.partition, record.offset)
@@ -184,7 +200,9 @@ def consume_kafka_python(group, bootstrap, journal, stop):
                 consumer.commit({TopicPartition(TOPIC, p): OffsetAndMetadata(o, "", -1) for p, o in done.items()})
                 for partition, offset in done.items():
                     journal.write("committed", partition, offset)
+                done.clear()
         except KafkaError as e:
+            must_go_back = polled is None
             # What was not acknowledged was not promised.
             print(f"{'poll' if must_go_back else 'commit'}: {e!r}", file=sys.stderr, flush=True)
     consumer.close()
@@ -251,6 +269,10 @@ class Client:
 class JavaProducer(Client):
     """Kafka's VerifiableProducer: the Java client, with a line for each acknowledged record."""
 
+    # SIGTERM closes the producer while its main thread may be in `send`, which then throws without having accepted the record.
+    CLOSED_DURING_SEND = {"Cannot perform operation after producer has been closed", "Producer closed while send in progress",
+                          "Producer closed while allocating memory"}
+
     def __init__(self, work, name, bootstrap):
         config = work / "java.properties"
         config.write_text("retries=2147483647\ndelivery.timeout.ms=300000\nacks=all\nenable.idempotence=true\nreconnect.backoff.max.ms=500\nlinger.ms=5\n")
@@ -269,7 +291,7 @@ class JavaProducer(Client):
         if line["name"] == "producer_send_success":
             self.counts["sent"] += 1
             self.sent[n] = (line["partition"], line["offset"])
-        elif line["name"] == "producer_send_error":
+        elif line["name"] == "producer_send_error" and line.get("message") not in self.CLOSED_DURING_SEND:
             self.gave_up.append((n, line.get("message")))
 
     def stop(self):
