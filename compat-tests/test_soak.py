@@ -36,7 +36,9 @@ def soaks():
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_some_faults(nodes, soaks):
     done = soaks[nodes].result()
-    assert done.returncode == 0, done.stdout
+    # The summary of a run shows only the first line of this message.
+    findings = " ".join(done.stdout.partition("WRONG: ")[2].split())
+    assert done.returncode == 0, f"exit code {done.returncode}: {findings[:2000]}\n{done.stdout}"
     assert nodes == 1 or "seconds to replace a killed leader" in done.stdout, done.stdout
     print(done.stdout)
 

@@ -34,7 +34,7 @@ pub(crate) struct Tally {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
     pub(crate) skipped: u64,
-    /// The names of the failed tests.
+    /// The names of the failed tests, each with the first line of its reason if that is known.
     pub(crate) failures: Vec<String>,
     /// The names of the skipped checks, with the reasons. Test harnesses list their own.
     pub(crate) skips: Vec<String>,
@@ -80,7 +80,7 @@ impl Tally {
             let name = entry.split(" - ").next().unwrap_or(entry);
             // Captured log lines may start with ERROR too.
             if name.split("::").next().is_some_and(|file| file.ends_with(".py")) {
-                self.failures.push(name.to_owned());
+                self.failures.push(entry.to_owned());
             }
         } else if let Some((counts, time)) = line.trim_matches(['=', ' ']).rsplit_once(" in ")
             && time.starts_with(|c: char| c.is_ascii_digit())
@@ -148,8 +148,12 @@ mod tests {
         ] {
             tally.read_pytest(line);
         }
-        let names = ["test_kcat.py::test_codecs[gzip]", "test_kcat.py::test_list", "test_start.py"];
-        assert_eq!(tally.failures, names.map(|name| format!("compat-tests/{name}")));
+        let entries = [
+            "test_kcat.py::test_codecs[gzip] - AssertionError: 3 failed in 2 s",
+            "test_kcat.py::test_list",
+            "test_start.py - ImportError",
+        ];
+        assert_eq!(tally.failures, entries.map(|entry| format!("compat-tests/{entry}")));
         assert_eq!(tally.counts(), "48 passed, 3 failed, 7 skipped");
     }
 
