@@ -217,6 +217,8 @@ ROLES = {f.__name__.replace("_", "-"): f for f in (produce_librdkafka, produce_k
 class Client:
     """A client's process and what its journal says."""
 
+    EXIT_CODE = 0
+
     def __init__(self, work, role, name, bootstrap, stop):
         self.name, self.journal = name, work / f"{name}.journal"
         self.out = open(work / f"{name}.out", "wb")
@@ -263,12 +265,15 @@ class Client:
             self.process.kill()
             self.process.wait()
             raise AssertionError(f"{self.name} does not end") from None
+        code = self.process.returncode
+        assert code == self.EXIT_CODE, f"{self.name} exited with {code}: {self.journal.with_suffix('.out').read_text(errors='replace')[-1000:]}"
         self.catch_up()
 
 
 class JavaProducer(Client):
     """Kafka's VerifiableProducer: the Java client, with a line for each acknowledged record."""
 
+    EXIT_CODE = 128 + signal.SIGTERM
     # SIGTERM closes the producer while its main thread may be in `send`, which then throws without having accepted the record.
     CLOSED_DURING_SEND = {"Cannot perform operation after producer has been closed", "Producer closed while send in progress",
                           "Producer closed while allocating memory"}

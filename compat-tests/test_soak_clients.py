@@ -1,4 +1,4 @@
-"""The soak's clients report only faults of the broker."""
+"""The soak's clients do not fail it on a correct broker, and none of them can crash unnoticed."""
 import concurrent.futures
 
 import confluent_kafka
@@ -44,3 +44,9 @@ def test_a_send_to_the_closed_java_producer_is_not_a_failed_delivery():
     for n, message in enumerate(["Expiring 1 record(s)", "Producer is closed forcefully.", "Cannot perform operation after producer has been closed"]):
         producer.take({"name": "producer_send_error", "value": f"9.{n}", "message": message})
     assert [n for n, _ in producer.gave_up] == [0, 1]
+
+
+def test_a_client_that_crashes_fails_the_soak_with_its_output(tmp_path):
+    client = soak.Client(tmp_path, "no-such-role", "member", "unused", tmp_path / "stop")
+    with pytest.raises(AssertionError, match=r"(?s)member exited with 1: .*no-such-role"):
+        client.end()
