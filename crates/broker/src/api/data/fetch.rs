@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 use tokio::time::Instant;
 
 use super::fetch_outcome;
-use super::fetch_response::{self, NODE_ENDPOINTS_FROM, NodeEndpoint, TopicAnswer};
+use super::fetch_response::{self, NodeEndpoint, TopicAnswer};
 use super::fetch_targets::{self, TargetResolver};
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, ReadConditions, Session, Told, Wanted};
@@ -342,7 +342,7 @@ fn bytes_max(cx: &RequestContext, request: &FetchRequest) -> u32 {
 
 /// Who leads a partition that this broker has no replica of, as the metadata have it, so that the client goes on there at once (KIP-951).
 fn leader_elsewhere(cx: &RequestContext, key: &FetchKey, error: ErrorCode) -> Option<(NodeId, LeaderEpoch)> {
-    if error != ErrorCode::NotLeaderOrFollower || cx.version < NODE_ENDPOINTS_FROM {
+    if error != ErrorCode::NotLeaderOrFollower {
         return None;
     }
     let image = cx.broker.image();

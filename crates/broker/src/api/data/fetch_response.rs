@@ -20,7 +20,7 @@ const FLEXIBLE_FROM: i16 = 12;
 /// From this version on topics are named by id.
 const TOPIC_ID_FROM: i16 = 13;
 /// From this version on the answer may tell where leaders can be reached (KIP-951).
-pub(super) const NODE_ENDPOINTS_FROM: i16 = 16;
+const NODE_ENDPOINTS_FROM: i16 = 16;
 /// An estimate of the bytes around one partition's records.
 const PARTITION_BYTES: usize = 64;
 /// The largest slice of records that is copied into the response.
