@@ -101,6 +101,7 @@ struct Producing {
 /// The writes of a produce, and what its response has to wait for.
 struct Writes {
     verified: Verified,
+    guards_first_batch: bool,
     /// The number of batches that are done, over all topics.
     count: usize,
     wait: ProduceWaitSlot,
@@ -166,7 +167,14 @@ impl Producing {
     ) -> Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
-        let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
+        let guards_first_batch = needs_first_batch_guard(&cx);
+        let writes = Writes {
+            verified,
+            guards_first_batch,
+            count: 0,
+            wait: ProduceWaitSlot::default(),
+            mirrored: None,
+        };
         Producing { cx, request, rejected, response, writes }
     }
 
@@ -246,6 +254,12 @@ impl Producing {
     }
 }
 
+/// The Java producer sends to a new leader while batches are in flight to the old one. Other clients must not get the guard's extra
+/// error: kafkajs renumbers its batches for a retry, which loses and duplicates records, and franz-go waits for seconds.
+fn needs_first_batch_guard(cx: &RequestContext) -> bool {
+    cx.connection.software.lock().as_ref().is_some_and(|(name, _)| &**name == "apache-kafka-java")
+}
+
 /// Awaits a validation. Only one request at a time may keep scarce memory for a long one, and the others have to be retried.
 async fn validate_in_turn(cx: &RequestContext, mut pending: PendingValidation) -> Option<Validated> {
     if let Some(validated) = cx.connection.unless_it_holds_up_others(&mut pending).await {
@@ -314,7 +328,13 @@ impl<'a> Batch<'a> {
         });
         match produce_mirrored::forwarder_of(self.cx, &partition) {
             None => partition
-                .append_validated(self.records(), checked, &append?, &mut writes.wait)
+                .append_validated(
+                    self.records(),
+                    checked,
+                    &append?,
+                    writes.guards_first_batch,
+                    &mut writes.wait,
+                )
                 .map_err(|failure| retriable_if_stale(&partition, failure).into()),
             Some(forwarder) => {
                 forwarder.admit(&partition, self.records())?;
@@ -372,7 +392,13 @@ impl<'a> Batch<'a> {
     ) -> Result<Appended, Stop> {
         let mirrored = writes.mirrored.get_or_insert_with(|| MirroredProduce::new(self.cx, self.request));
         let follows_failure = self.earlier_failure.is_some();
-        let batch = ProducedBatch { records: self.records(), plan, append, follows_failure };
+        let batch = ProducedBatch {
+            records: self.records(),
+            plan,
+            append,
+            follows_failure,
+            guards_first_batch: writes.guards_first_batch,
+        };
         let (bytes, memory) = (forwarder.memory_bytes(&batch), forwarder.memory(partition));
         if mirrored.must_wait(&memory, bytes) {
             return Err(Stop::Paused(Pause::Reserve { memory, bytes, plan: Box::new(batch.plan) }));

@@ -28,6 +28,8 @@ pub(crate) struct ProducedBatch<'a> {
     pub(crate) append: Append,
     /// The connection has rejected an earlier batch of this producer with a retriable error.
     pub(crate) follows_failure: bool,
+    /// See [`Partition::append_validated`].
+    pub(crate) guards_first_batch: bool,
 }
 
 impl ProducedBatch<'_> {
@@ -52,6 +54,7 @@ pub(super) struct Ticket {
     /// `None` unless the producer is idempotent.
     pub(super) sequence: Option<Sequence>,
     pub(super) follows_failure: bool,
+    pub(super) guards_first_batch: bool,
     pub(super) queued_at: Instant,
     pub(super) deadline: Instant,
     /// The local log end offset when the batch was last sent.
@@ -69,12 +72,13 @@ impl QueuedBatch {
         memory: OwnedSemaphorePermit,
         deadline: Instant,
     ) -> (QueuedBatch, oneshot::Receiver<Outcome>) {
-        let ProducedBatch { records, plan, append, follows_failure } = batch;
+        let ProducedBatch { records, plan, append, follows_failure, guards_first_batch } = batch;
         let (outcome, receiver) = oneshot::channel();
         let ticket = Ticket {
             number: 0,
             sequence: Sequence::of(records),
             follows_failure,
+            guards_first_batch,
             queued_at: Instant::now(),
             deadline,
             sent_at_offset: 0,

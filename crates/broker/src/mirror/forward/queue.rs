@@ -165,6 +165,13 @@ impl PartitionQueue {
             if now < self.retry_at || !self.may_pipeline(&batch.ticket) {
                 return self.wait(batch);
             }
+            if batch.ticket.guards_first_batch
+                && batch.ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer))
+                && let Err(error) = self.partition.check_first_batch(&batch.plan)
+            {
+                self.finish(batch.ticket, Err(error));
+                continue;
+            }
             if self.sent.is_empty() {
                 self.connect(topic);
             }
@@ -316,9 +323,15 @@ impl PartitionQueue {
         {
             append.now = self.forwarder.context.env.clock.now();
             let mut wait = ProduceWaitSlot::default();
-            let appended = self
-                .check_order(&ticket)
-                .and_then(|()| self.partition.append_validated(&records, Ok(plan), &append, &mut wait));
+            let appended = self.check_order(&ticket).and_then(|()| {
+                self.partition.append_validated(
+                    &records,
+                    Ok(plan),
+                    &append,
+                    ticket.guards_first_batch,
+                    &mut wait,
+                )
+            });
             self.finish(ticket, appended.map(|appended| (appended, wait)));
         }
     }

@@ -26,7 +26,7 @@ use crate::schema::mirror::TopicState;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
-use crate::storage::{self, AppendBy, AppendInfo, Round, SyncDone, SyncJob, WriteMode};
+use crate::storage::{self, AppendBy, AppendInfo, Round, StorageError, SyncDone, SyncJob, WriteMode};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
 
 impl Partition {
@@ -83,22 +83,24 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         // The checksum and the walk over the records need no lock.
         let checked = validate(records, &self.settings.load().log.validate, append.origin, append.now);
-        self.append_validated(records, checked.map_err(AppendError::from), append, wait)
+        self.append_validated(records, checked.map_err(AppendError::from), append, false, wait)
     }
 
     /// [`Partition::append`] for a batch that has been validated. Leadership errors take precedence over an error in `checked`.
+    /// With `guards_first_batch`, a new leader makes an unknown producer retry unless it starts at sequence 0.
     #[doc(hidden)]
     pub fn append_validated(
         self: &Arc<Self>,
         records: &[u8],
         checked: Result<AppendPlan, AppendError>,
         append: &Append,
+        guards_first_batch: bool,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
         // A coordinator has one task for each partition, and would unload its state after an error.
         let is_coordinator = append.origin == AppendOrigin::Coordinator;
         let state = if is_coordinator { self.lock() } else { self.lock.lock_for_produce()? };
-        self.writing(|| self.append_locked(state, records, checked, append, wait))
+        self.writing(|| self.append_locked(state, records, checked, append, guards_first_batch, wait))
     }
 
     fn append_locked(
@@ -107,6 +109,7 @@ impl Partition {
         records: &[u8],
         checked: Result<AppendPlan, AppendError>,
         append: &Append,
+        guards_first_batch: bool,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
         // Outdated `replicated` durability would acknowledge an append that the log defers.
@@ -128,13 +131,38 @@ impl Partition {
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
         let mode = if append.acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate };
         let write = |state: &mut State| {
-            state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now)
+            if guards_first_batch && !self.admit_first_batch(state, &plan)? {
+                return Ok(None);
+            }
+            state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now).map(Some)
         };
         let info = match self.serving_reads(&mut state, write) {
-            Ok(info) => info,
+            Ok(info) => info.ok_or_else(earlier_batch_may_be_in_flight)?,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
         self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait)
+    }
+
+    /// Applies `guards_first_batch` of [`Partition::append_validated`] to a batch that is forwarded to a mirror's source.
+    #[doc(hidden)]
+    pub fn check_first_batch(&self, plan: &AppendPlan) -> Result<(), AppendError> {
+        let mut state = self.lock.lock_for_produce()?;
+        state.leadership_in(None)?;
+        match self.reading(|| self.admit_first_batch(&mut state, plan)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(earlier_batch_may_be_in_flight()),
+            Err(fault) => Err(self.refused(&mut state, fault.into())),
+        }
+    }
+
+    /// False if the batch could overtake one that its producer has sent to an earlier leader.
+    fn admit_first_batch(&self, state: &mut State, plan: &AppendPlan) -> Result<bool, StorageError> {
+        let header = plan.header();
+        let producer = (header.producer_id(), header.producer_epoch());
+        Ok(!state.first_batches.is_guarded()
+            || !header.has_producer_id()
+            || state.log().knows_producer(header.producer_id())?
+            || state.first_batches.admit(producer, header.base_sequence(), self.shared.now()))
     }
 
     /// Appends the marker that ends a transaction, under the rules of acks=all, as the leader. The wait that this calls for
@@ -298,6 +326,14 @@ impl Partition {
         };
         AppendError { message: Some(error.to_string()), ..AppendError::from(code) }
     }
+}
+
+/// `OUT_OF_ORDER_SEQUENCE_NUMBER` would make an expired producer start a new epoch, or abort its transaction.
+#[cold]
+fn earlier_batch_may_be_in_flight() -> AppendError {
+    let message =
+        "the new leader does not know this producer, which must retry its oldest unacknowledged batch";
+    AppendError { message: Some(message.to_owned()), ..ErrorCode::NotLeaderOrFollower.into() }
 }
 
 // Durability.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{FollowerRead, Partition, PartitionRead, Read, Role, State};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
-use crate::replica::state::{OffsetLookups, PartitionChange};
+use crate::replica::state::{FirstBatches, OffsetLookups, PartitionChange};
 use crate::storage::{Log, StorageError};
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -101,6 +101,10 @@ impl Partition {
         if epoch > 0 && !leads_on {
             state.offset_lookups = OffsetLookups::after_leader_change(self.shared.now());
             state.leader.begin_handover(self.shared.predecessors.begin());
+        }
+        // In epoch 0, batches may be in flight to the leader of a deleted topic with the same name.
+        if !leads_on {
+            state.first_batches = FirstBatches::after_leader_change(self.shared.now());
         }
         let end = state.log().log_end_offset();
         let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());

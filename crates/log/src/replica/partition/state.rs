@@ -9,8 +9,8 @@ use super::{AppendError, Isolation, fault_code};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::Leader;
 use crate::replica::state::{
-    Admission, CommitState, Damage, FollowerState, LeaderState, LocalLog, MirrorState, OffsetLookups,
-    PartitionChange, Rebuild, RemovalState, SessionNews,
+    Admission, CommitState, Damage, FirstBatches, FollowerState, LeaderState, LocalLog, MirrorState,
+    OffsetLookups, PartitionChange, Rebuild, RemovalState, SessionNews,
 };
 use crate::replica::upkeep::move_state::MoveSlot;
 use crate::schema::mirror::TopicState;
@@ -28,6 +28,7 @@ pub(in crate::replica) struct State {
     pub(in crate::replica) follower: FollowerState,
     pub(in crate::replica) mirror: MirrorState,
     pub(in crate::replica) offset_lookups: OffsetLookups,
+    pub(in crate::replica) first_batches: FirstBatches,
     pub(in crate::replica) damage: Damage,
     pub(in crate::replica) admission: Admission,
     pub(in crate::replica) removal: RemovalState,
@@ -73,6 +74,7 @@ impl State {
             follower: FollowerState::new(),
             mirror: MirrorState::default(),
             offset_lookups: OffsetLookups::default(),
+            first_batches: FirstBatches::default(),
             damage: Damage::default(),
             admission: Admission::default(),
             removal: RemovalState::default(),

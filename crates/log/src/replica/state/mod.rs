@@ -12,6 +12,7 @@
 mod admission;
 mod commit_state;
 mod damage;
+mod first_batches;
 mod follower_state;
 mod leader_state;
 mod local_log;
@@ -28,6 +29,7 @@ pub(super) use admission::Admission;
 pub(super) use commit_state::CommitState;
 pub(super) use damage::Damage;
 pub use damage::Reader;
+pub(super) use first_batches::FirstBatches;
 pub(super) use follower_state::FollowerState;
 pub(super) use leader_state::{LeaderState, PartitionChange};
 pub(super) use local_log::{LocalLog, SyncOutcome, SyncRequest};

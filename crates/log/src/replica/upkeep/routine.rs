@@ -131,7 +131,10 @@ impl ReplicaManager {
     }
 
     fn expire_producers_in(&self, index: usize, now: Ms, expire_after: Ms) {
-        self.for_each_in(index, |partition| expire_producers(partition, now, expire_after));
+        self.for_each_in(index, |partition| {
+            expire_producers(partition, now, expire_after);
+            partition.lock().first_batches.expire(self.shared.now());
+        });
         // A move involves two directories, and either may hang.
         if index == 0 && !self.shared.dirs.iter().any(|work| work.is_hung()) {
             self.moves.expire_producers(now, expire_after);

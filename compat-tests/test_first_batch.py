@@ -1,0 +1,86 @@
+"""An idempotent producer that a new leader does not know (KAFKA-14359)."""
+import pytest
+
+from rig import wire
+from rig.admin import create_topics
+from rig.cluster import Cluster
+from rig.mirroring import Site
+from rig.wait import until
+
+pytestmark = pytest.mark.ottla_only("a later batch overtakes the first")
+NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT = 6, 7
+# A mirror forwards only the batches of producer ids that its cluster had not issued before it.
+PRODUCER_ID = 1 << 50
+
+
+@pytest.fixture(scope="module")
+def cluster(request):
+    cluster = Cluster("first-batch", 2, controllers=1)
+    cluster.start()
+    yield cluster
+    cluster.end(getattr(request.session, "some_failed", False))
+
+
+def produce(node, topic, batch, software=None):
+    """Returns the error code. Each batch has its own connection, so that only the partition can keep their order."""
+    with wire.Wire(node) as connection:
+        if software:
+            name_and_version = b"".join(wire.unsigned(len(it) + 1) + it for it in (software, b"1"))
+            connection.ask(wire.header(wire.API_VERSIONS, 3, 1) + b"\0" + name_and_version + b"\0")
+        return wire.produce_answer(connection.ask(wire.produce(2, topic, batch)))[0]
+
+
+def send(node, topic, *sequences, software=b"apache-kafka-java"):
+    return [produce(node, topic, wire.values_batch([b"%d" % it], producer=(PRODUCER_ID, 0, it)), software) for it in sequences]
+
+
+def change_leader(cluster, topic):
+    """Returns the new leader, once it has appended a record."""
+    [new] = cluster.others(cluster.until_led(topic))
+    Site(cluster).run(f"reassign start {topic} --partition 0 --replicas {cluster.number(new)} --wait --yes")
+    until("the new leader appends", lambda: produce(new, topic, wire.values_batch([b"probe"])) == wire.NO_ERROR)
+    return new
+
+
+def check_retries_are_written(leader, topic, sequences):
+    assert send(leader, topic, *sequences) == [wire.NO_ERROR] * len(sequences)
+    assert [it for it in Site(leader).values(topic) if it != "probe"] == [str(it) for it in sequences]
+
+
+@pytest.mark.parametrize("first", [0, 70], ids=["new", "expired"])
+def test_a_batch_that_went_to_the_old_leader_is_not_overtaken(cluster, name, first):
+    create_topics(cluster, name)
+    leader = change_leader(cluster, name)
+    assert send(leader, name, first + 1, first + 2) == [NOT_LEADER_OR_FOLLOWER] * 2
+    check_retries_are_written(leader, name, range(first, first + 4))
+
+
+def test_the_first_leader_of_a_topic_keeps_the_order_too(broker, name):
+    """The topic may replace a deleted one with the same name."""
+    create_topics(broker, name)
+    assert send(broker, name, 71) == [NOT_LEADER_OR_FOLLOWER]
+    check_retries_are_written(broker, name, [70, 71])
+
+
+def test_a_forwarded_batch_does_not_overtake_either(cluster, broker, name):
+    create_topics(broker, name)
+    Site(cluster).run(f"mirror create move --source {broker.bootstrap} --topics {name}")
+    cluster.until_in_sync(name)
+    Site(cluster).run("mirror forward move")
+    leader = change_leader(cluster, name)
+    # The forwarding queue has its own error for a batch that follows a failed one.
+    assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT]
+    check_retries_are_written(leader, name, range(4))
+
+
+def test_a_known_producer_needs_no_retry(cluster, name):
+    create_topics(cluster, name)
+    assert send(cluster.until_led(name), name, 0) == [wire.NO_ERROR]
+    assert send(change_leader(cluster, name), name, 1) == [wire.NO_ERROR]
+
+
+@pytest.mark.parametrize("software", [None, b"kgo"], ids=["kafkajs", "franz-go"])
+def test_an_expired_producer_of_another_client_needs_no_retry(cluster, name, software):
+    """kafkajs, which reports no software name, can lose records in a retry."""
+    create_topics(cluster, name)
+    assert send(change_leader(cluster, name), name, 70, software=software) == [wire.NO_ERROR]
