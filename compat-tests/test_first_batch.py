@@ -8,7 +8,8 @@ from rig.mirroring import Site
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("a later batch overtakes the first")
-NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT = 6, 7
+UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6
+JAVA = b"apache-kafka-java"
 # A mirror forwards only the batches of producer ids that its cluster had not issued before it.
 PRODUCER_ID = 1 << 50
 
@@ -21,24 +22,35 @@ def cluster(request):
     cluster.end(getattr(request.session, "some_failed", False))
 
 
-def produce(node, topic, batch, software=None):
-    """Returns the error code. Each batch has its own connection, so that only the partition can keep their order."""
-    with wire.Wire(node) as connection:
-        if software:
-            name_and_version = b"".join(wire.unsigned(len(it) + 1) + it for it in (software, b"1"))
-            connection.ask(wire.header(wire.API_VERSIONS, 3, 1) + b"\0" + name_and_version + b"\0")
-        return wire.produce_answer(connection.ask(wire.produce(2, topic, batch)))[0]
+def connect(node, software):
+    connection = wire.Wire(node)
+    if software:
+        name_and_version = b"".join(wire.unsigned(len(it) + 1) + it for it in (software, b"1"))
+        connection.ask(wire.header(wire.API_VERSIONS, 3, 1) + b"\0" + name_and_version + b"\0")
+    return connection
 
 
-def send(node, topic, *sequences, software=b"apache-kafka-java"):
-    return [produce(node, topic, wire.values_batch([b"%d" % it], producer=(PRODUCER_ID, 0, it)), software) for it in sequences]
+def produce(connection, topic, sequence):
+    """Returns the error code."""
+    batch = wire.values_batch([b"%d" % sequence], producer=(PRODUCER_ID, 0, sequence))
+    return wire.produce_answer(connection.ask(wire.produce(2, topic, batch)))[0]
+
+
+def send(node, topic, *sequences, software=JAVA):
+    """Each batch has its own connection, so that only the partition can keep their order."""
+    errors = []
+    for sequence in sequences:
+        with connect(node, software) as connection:
+            errors.append(produce(connection, topic, sequence))
+    return errors
 
 
 def change_leader(cluster, topic):
     """Returns the new leader, once it has appended a record."""
     [new] = cluster.others(cluster.until_led(topic))
     Site(cluster).run(f"reassign start {topic} --partition 0 --replicas {cluster.number(new)} --wait --yes")
-    until("the new leader appends", lambda: produce(new, topic, wire.values_batch([b"probe"])) == wire.NO_ERROR)
+    probe = wire.produce(1, topic, wire.values_batch([b"probe"]))
+    until("the new leader appends", lambda: wire.produce_answer(wire.ask_any([new], probe, 60))[0] == wire.NO_ERROR)
     return new
 
 
@@ -68,8 +80,7 @@ def test_a_forwarded_batch_does_not_overtake_either(cluster, broker, name):
     cluster.until_in_sync(name)
     Site(cluster).run("mirror forward move")
     leader = change_leader(cluster, name)
-    # The forwarding queue has its own error for a batch that follows a failed one.
-    assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT]
+    assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER] * 2
     check_retries_are_written(leader, name, range(4))
 
 
@@ -84,3 +95,17 @@ def test_an_expired_producer_of_another_client_needs_no_retry(cluster, name, sof
     """kafkajs, which reports no software name, can lose records in a retry."""
     create_topics(cluster, name)
     assert send(change_leader(cluster, name), name, 70, software=software) == [wire.NO_ERROR]
+
+
+def test_a_producer_that_abandons_the_rejected_batch_continues_after_one_retry(broker, name):
+    create_topics(broker, name)
+    with connect(broker, JAVA) as connection:
+        assert [produce(connection, name, it) for it in (70, 71, 71, 72)] == [NOT_LEADER_OR_FOLLOWER] * 2 + [wire.NO_ERROR] * 2
+
+
+@pytest.mark.parametrize("software, retries", [(JAVA, 1), (b"librdkafka", 2)])
+def test_a_connection_stops_waiting_for_a_batch_that_is_not_retried(broker, name, software, retries):
+    with connect(broker, software) as connection:
+        assert produce(connection, name, 70) == UNKNOWN_TOPIC_OR_PARTITION
+        create_topics(broker, name)
+        assert [produce(connection, name, 71) for _ in range(1 + retries)][-1] == wire.NO_ERROR

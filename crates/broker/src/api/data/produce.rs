@@ -38,6 +38,8 @@ use crate::types::{CollectBTree, ErrorCode, Ms, PartitionIndex, TopicId, TopicNa
 
 /// Who calls itself this may write to coordinators' topics, as with Kafka: an administrator who mends them.
 pub(super) const ADMIN_CLIENT: &str = "__admin_client";
+/// The software name of the Java client (KIP-511).
+const JAVA_CLIENT: &str = "apache-kafka-java";
 /// How long acks=all is waited for at least, whatever a request allows. Some clients allow no time unless they are told to: Kafka has nothing to
 /// wait for where a partition has one replica, and here the disk takes its time.
 pub(super) const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
@@ -76,6 +78,8 @@ impl Produce {
             Err(refused) => refuse(&cx, &request, refused).into(),
             Ok(Looked::Known(verified)) => Producing::new(cx, request, rejected, verified).begin(),
             Ok(Looked::ToAsk(to_verify)) => {
+                // Otherwise the delay would revive failures that have expired.
+                cx.connection.refused_batches.lock().forget_old();
                 let answer = Box::pin(async move {
                     let verified = to_verify.verify().await;
                     cx.connection.note_delay();
@@ -96,12 +100,12 @@ struct Producing {
     /// Has an entry for each batch that is done, so it also shows where to continue after a pause.
     response: ProduceResponse,
     writes: Writes,
+    is_java: bool,
 }
 
 /// The writes of a produce, and what its response has to wait for.
 struct Writes {
     verified: Verified,
-    guards_first_batch: bool,
     /// The number of batches that are done, over all topics.
     count: usize,
     wait: ProduceWaitSlot,
@@ -121,6 +125,9 @@ struct Batch<'a> {
     turn: Option<Turn>,
     /// The error of an earlier batch of the producer, which has to be retried first.
     earlier_failure: Option<ErrorCode>,
+    /// See [`Partition::append_validated`]. Only the Java producer sends to a new leader while batches are in flight to the old one. The
+    /// guard's error harms other clients: kafkajs can lose records in a retry, and franz-go waits for seconds.
+    guards_first_batch: bool,
     is_forwarded: bool,
 }
 
@@ -167,15 +174,9 @@ impl Producing {
     ) -> Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
-        let guards_first_batch = needs_first_batch_guard(&cx);
-        let writes = Writes {
-            verified,
-            guards_first_batch,
-            count: 0,
-            wait: ProduceWaitSlot::default(),
-            mirrored: None,
-        };
-        Producing { cx, request, rejected, response, writes }
+        let is_java = cx.connection.software.lock().as_ref().is_some_and(|(name, _)| &**name == JAVA_CLIENT);
+        let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
+        Producing { cx, request, rejected, response, writes, is_java }
     }
 
     /// Most produces never pause, and need no future for their appends.
@@ -188,7 +189,7 @@ impl Producing {
 
     /// Writes the remaining batches. `validated` is the result for the batch that paused last.
     fn write_batches(&mut self, mut validated: Option<Validated>) -> Result<(), Pause> {
-        let Producing { cx, request, rejected, response, writes } = self;
+        let Producing { cx, request, rejected, response, writes, is_java } = self;
         let mut refused = cx.connection.refused_batches.lock();
         refused.forget_old();
         let paused_topic = response.responses.len().saturating_sub(1);
@@ -199,7 +200,7 @@ impl Producing {
             let responses = &mut response.responses[at].partition_responses;
             let replicas = rejected.get(&at).map_or_else(|| resolve_topic(cx, topic), |error| Err(*error));
             for data in &topic.partition_data[responses.len()..] {
-                let mut batch = Batch::new(cx, request, data, (at, responses.len()), &refused);
+                let mut batch = Batch::new(cx, request, data, (at, responses.len()), &refused, *is_java);
                 let result = match batch.write(&replicas, validated.take(), writes) {
                     Ok(appended) => Ok(appended),
                     Err(Stop::Failed(failure)) => Err(failure),
@@ -254,12 +255,6 @@ impl Producing {
     }
 }
 
-/// The Java producer sends to a new leader while batches are in flight to the old one. Other clients must not get the guard's extra
-/// error: kafkajs renumbers its batches for a retry, which loses and duplicates records, and franz-go waits for seconds.
-fn needs_first_batch_guard(cx: &RequestContext) -> bool {
-    cx.connection.software.lock().as_ref().is_some_and(|(name, _)| &**name == "apache-kafka-java")
-}
-
 /// Awaits a validation. Only one request at a time may keep scarce memory for a long one, and the others have to be retried.
 async fn validate_in_turn(cx: &RequestContext, mut pending: PendingValidation) -> Option<Validated> {
     if let Some(validated) = cx.connection.unless_it_holds_up_others(&mut pending).await {
@@ -291,11 +286,25 @@ impl<'a> Batch<'a> {
         data: &'a PartitionProduceData,
         position: (usize, usize),
         refused: &RefusedBatches,
+        is_java: bool,
     ) -> Batch<'a> {
         let topic = &request.topic_data[position.0];
         let turn = Turn::of(data.records.as_deref().unwrap_or_default());
-        let earlier_failure = turn.and_then(|turn| refused.before(turn, || place(topic, data)));
-        Batch { cx, request, topic, data, position, turn, earlier_failure, is_forwarded: false }
+        // The Java producer retries a batch only when all earlier ones are complete.
+        let may_overtake = turn.filter(|&turn| !(is_java && refused.is_retry(turn, || place(topic, data))));
+        let guards_first_batch = is_java && may_overtake.is_some();
+        let earlier_failure = may_overtake.and_then(|turn| refused.before(turn, || place(topic, data)));
+        Batch {
+            cx,
+            request,
+            topic,
+            data,
+            position,
+            turn,
+            earlier_failure,
+            guards_first_batch,
+            is_forwarded: false,
+        }
     }
 
     fn records(&self) -> &'a [u8] {
@@ -332,7 +341,7 @@ impl<'a> Batch<'a> {
                     self.records(),
                     checked,
                     &append?,
-                    writes.guards_first_batch,
+                    self.guards_first_batch,
                     &mut writes.wait,
                 )
                 .map_err(|failure| retriable_if_stale(&partition, failure).into()),
@@ -397,7 +406,7 @@ impl<'a> Batch<'a> {
             plan,
             append,
             follows_failure,
-            guards_first_batch: writes.guards_first_batch,
+            guards_first_batch: self.guards_first_batch,
         };
         let (bytes, memory) = (forwarder.memory_bytes(&batch), forwarder.memory(partition));
         if mirrored.must_wait(&memory, bytes) {
@@ -415,11 +424,14 @@ impl<'a> Batch<'a> {
     ) -> Result<Appended, AppendError> {
         let error = result.as_ref().err().map(|failure| failure.code);
         match (self.turn, self.earlier_failure) {
-            (_, Some(earlier)) if error == Some(ErrorCode::OutOfOrderSequenceNumber) => {
+            (Some(turn), Some(earlier)) if error == Some(ErrorCode::OutOfOrderSequenceNumber) => {
+                refused.note_later(turn, &place(self.topic, self.data));
                 return Err(produce_outcome::repeated_failure(earlier));
             }
             // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
-            (_, Some(_)) if self.is_forwarded => {}
+            (Some(turn), Some(_)) if self.is_forwarded => {
+                refused.note_later(turn, &place(self.topic, self.data))
+            }
             (Some(turn), _) => refused.note(turn, error, || place(self.topic, self.data)),
             (None, _) => {}
         }

@@ -58,6 +58,16 @@ struct Refused {
     turn: Turn,
     error: ErrorCode,
     at: Instant,
+    /// The batch that failed last: this one, or one that was sent after it.
+    latest: Turn,
+    /// The producer has retried a later batch, but not this one.
+    was_skipped: bool,
+}
+
+impl Refused {
+    fn is_retry(&self, turn: Turn) -> bool {
+        turn.producer == self.latest.producer && !turn.is_behind(self.latest)
+    }
 }
 
 /// See the module. Of each partition, the first batch that was refused and has not come again.
@@ -83,8 +93,27 @@ impl RefusedBatches {
 
     /// Why a batch was refused that comes before this one. Nearly always there is none at all, and `place` is not asked for.
     pub(super) fn before(&self, turn: Turn, place: impl FnOnce() -> Place) -> Option<ErrorCode> {
-        let first = if self.first.is_empty() { None } else { self.first.get(&place()) };
-        first.filter(|it| turn.is_behind(it.turn)).map(|it| it.error)
+        let first = self.get(place).filter(|it| turn.is_behind(it.turn))?;
+        // Concurrent retries may swap places once. A batch that is skipped twice went to another leader, or was abandoned.
+        let is_obsolete = first.was_skipped && first.is_retry(turn);
+        (!is_obsolete).then_some(first.error)
+    }
+
+    /// True if this batch or a later one has failed on the connection.
+    pub(super) fn is_retry(&self, turn: Turn, place: impl FnOnce() -> Place) -> bool {
+        self.get(place).is_some_and(|it| it.is_retry(turn))
+    }
+
+    fn get(&self, place: impl FnOnce() -> Place) -> Option<&Refused> {
+        if self.first.is_empty() { None } else { self.first.get(&place()) }
+    }
+
+    /// Records a batch for which [`RefusedBatches::before`] has returned an error.
+    pub(super) fn note_later(&mut self, turn: Turn, place: &Place) {
+        if let Some(first) = self.first.get_mut(place) {
+            first.was_skipped |= first.is_retry(turn);
+            first.latest = turn;
+        }
     }
 
     /// Takes in what became of a batch, unless it was refused for one before it only. One that is refused for good does not come again.
@@ -99,7 +128,7 @@ impl RefusedBatches {
             Some(error) if error.is_retriable() => error,
             Some(_) => return,
         };
-        let mut refused = Refused { turn, error, at: Instant::now() };
+        let mut refused = Refused { turn, error, at: Instant::now(), latest: turn, was_skipped: false };
         let place = place();
         match self.first.get(&place) {
             Some(first) if turn.is_behind(first.turn) => refused.turn = first.turn,
@@ -139,6 +168,23 @@ mod tests {
         assert!(is_behind(&batches, turn(0, 3), 0), "numbers begin again");
         batches.note(turn(0, 3), None, place(0));
         assert!(!is_behind(&batches, turn(0, 4), 0), "another leader has taken what was refused");
+    }
+
+    #[test]
+    fn a_failure_is_repeated_until_the_second_retry_that_skips_its_batch() {
+        let place = || (TopicId::NIL, TopicName::from("t"), 0);
+        let turn = |sequence| Turn { producer: (7, 0), sequence };
+        let refused = Some(ErrorCode::NotLeaderOrFollower);
+        let mut batches = RefusedBatches::default();
+        // A retry of the failed batch starts the count again.
+        for _ in 0..2 {
+            batches.note(turn(0), refused, place);
+            for sequence in [1, 2, 3, 1, 2, 3] {
+                assert_eq!(batches.before(turn(sequence), place), refused);
+                batches.note_later(turn(sequence), &place());
+            }
+            assert_eq!(batches.before(turn(1), place), None);
+        }
     }
 
     #[tokio::test(start_paused = true)]

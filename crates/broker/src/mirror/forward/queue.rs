@@ -19,6 +19,7 @@ use super::sender::{Sender, SourceResult};
 use super::{Forwarder, key_of};
 use crate::replica::{AppendError, Appended, Partition, ProduceWaitSlot};
 use crate::schema::mirror::{MirroredTopic, TopicState};
+use crate::storage::validate::AppendPlan;
 use crate::types::{ErrorCode, Offset, WriteBug};
 use crate::wire::batch::BatchHeader;
 
@@ -158,7 +159,7 @@ impl PartitionQueue {
     fn forward(&mut self, topic: &MirroredTopic, now: Instant) {
         while let Some((_, mut batch)) = self.waiting.pop_first() {
             let allowed = self.forwarder.check_state(&self.partition, topic, &batch.records);
-            if let Err(error) = allowed.and_then(|()| self.check_order(&batch.ticket)) {
+            if let Err(error) = allowed.and_then(|()| self.check_order(&batch.ticket, &batch.plan)) {
                 self.finish(batch.ticket, Err(error));
                 continue;
             }
@@ -212,9 +213,13 @@ impl PartitionQueue {
     }
 
     /// Fails a batch that a log would accept in place of an earlier one, which the producer has yet to send again.
-    fn check_order(&self, ticket: &Ticket) -> Result<(), AppendError> {
+    fn check_order(&self, ticket: &Ticket, plan: &AppendPlan) -> Result<(), AppendError> {
         let overtakes = self.follows_failure(ticket)
             && ticket.sequence.is_some_and(|it| !self.partition.knows_producer(it.producer));
+        if overtakes && ticket.guards_first_batch {
+            // The partition has to see this attempt to recognize its retry.
+            self.partition.check_first_batch(plan)?;
+        }
         if overtakes { Err(ErrorCode::OutOfOrderSequenceNumber.into()) } else { Ok(()) }
     }
 
@@ -323,7 +328,7 @@ impl PartitionQueue {
         {
             append.now = self.forwarder.context.env.clock.now();
             let mut wait = ProduceWaitSlot::default();
-            let appended = self.check_order(&ticket).and_then(|()| {
+            let appended = self.check_order(&ticket, &plan).and_then(|()| {
                 self.partition.append_validated(
                     &records,
                     Ok(plan),
