@@ -60,8 +60,8 @@ struct Refused {
     at: Instant,
     /// The batch that failed last: this one, or one that was sent after it.
     latest: Turn,
-    /// The producer has retried a later batch, but not this one.
-    was_skipped: bool,
+    /// The later batch at which the producer last started its retries.
+    skipped_by: Option<Turn>,
 }
 
 impl Refused {
@@ -94,9 +94,8 @@ impl RefusedBatches {
     /// Why a batch was refused that comes before this one. Nearly always there is none at all, and `place` is not asked for.
     pub(super) fn before(&self, turn: Turn, place: impl FnOnce() -> Place) -> Option<ErrorCode> {
         let first = self.get(place).filter(|it| turn.is_behind(it.turn))?;
-        // Concurrent retries may swap places once. A batch that is skipped twice went to another leader, or was abandoned.
-        let is_obsolete = first.was_skipped && first.is_retry(turn);
-        (!is_obsolete).then_some(first.error)
+        // Concurrent retries arrive in any order. If the same batch skips it twice, the failed one went to another leader or was abandoned.
+        (first.skipped_by != Some(turn)).then_some(first.error)
     }
 
     /// True if this batch or a later one has failed on the connection.
@@ -111,7 +110,9 @@ impl RefusedBatches {
     /// Records a batch for which [`RefusedBatches::before`] has returned an error.
     pub(super) fn note_later(&mut self, turn: Turn, place: &Place) {
         if let Some(first) = self.first.get_mut(place) {
-            first.was_skipped |= first.is_retry(turn);
+            if first.is_retry(turn) {
+                first.skipped_by = Some(turn);
+            }
             first.latest = turn;
         }
     }
@@ -128,7 +129,7 @@ impl RefusedBatches {
             Some(error) if error.is_retriable() => error,
             Some(_) => return,
         };
-        let mut refused = Refused { turn, error, at: Instant::now(), latest: turn, was_skipped: false };
+        let mut refused = Refused { turn, error, at: Instant::now(), latest: turn, skipped_by: None };
         let place = place();
         match self.first.get(&place) {
             Some(first) if turn.is_behind(first.turn) => refused.turn = first.turn,
@@ -177,9 +178,9 @@ mod tests {
         let refused = Some(ErrorCode::NotLeaderOrFollower);
         let mut batches = RefusedBatches::default();
         // A retry of the failed batch starts the count again.
-        for _ in 0..2 {
+        for retries in [[1, 2, 3], [3, 2, 1]] {
             batches.note(turn(0), refused, place);
-            for sequence in [1, 2, 3, 1, 2, 3] {
+            for sequence in [1, 2, 3].into_iter().chain(retries) {
                 assert_eq!(batches.before(turn(sequence), place), refused);
                 batches.note_later(turn(sequence), &place());
             }
