@@ -8,7 +8,7 @@
 //! * A log that knows it would say that the next one is out of order. librdkafka begins a new epoch for that, and sends all again that it
 //!   has no answer for, on every partition. What was written of these is there twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -21,6 +21,8 @@ use crate::wire::batch::BatchHeader;
 const PLACES_MAX: usize = 1000;
 /// What was under way when a batch was refused has come by then. Later its producer may have sent the batch elsewhere, and gone on.
 const UNDER_WAY_MAX: Duration = Duration::from_secs(10);
+/// Two rounds of the five batches that a producer may have in flight.
+const LATER_ATTEMPTS_MAX: usize = 10;
 
 /// A partition as produces name it: by its topic's id or by the name, of which the other is nil or empty.
 pub(super) type Place = (TopicId, TopicName, PartitionIndex);
@@ -60,14 +62,8 @@ struct Refused {
     at: Instant,
     /// The batch that failed last: this one, or one that was sent after it.
     latest: Turn,
-    /// The later batch at which the producer last started its retries.
-    skipped_by: Option<Turn>,
-}
-
-impl Refused {
-    fn is_retry(&self, turn: Turn) -> bool {
-        turn.producer == self.latest.producer && !turn.is_behind(self.latest)
-    }
+    /// The base sequences of the last [`LATER_ATTEMPTS_MAX`] attempts that got `error` only because of this batch.
+    later_attempts: VecDeque<i32>,
 }
 
 /// See the module. Of each partition, the first batch that was refused and has not come again.
@@ -94,13 +90,15 @@ impl RefusedBatches {
     /// Why a batch was refused that comes before this one. Nearly always there is none at all, and `place` is not asked for.
     pub(super) fn before(&self, turn: Turn, place: impl FnOnce() -> Place) -> Option<ErrorCode> {
         let first = self.get(place).filter(|it| turn.is_behind(it.turn))?;
-        // Concurrent retries arrive in any order. If the same batch skips it twice, the failed one went to another leader or was abandoned.
-        (first.skipped_by != Some(turn)).then_some(first.error)
+        // A round of retries may arrive in any order, so a batch can come twice between two attempts of the failed one. A third time shows
+        // that the failed one went to another leader or was abandoned.
+        let attempts = first.later_attempts.iter().filter(|&&sequence| sequence == turn.sequence).count();
+        (attempts < 2).then_some(first.error)
     }
 
     /// True if this batch or a later one has failed on the connection.
     pub(super) fn is_retry(&self, turn: Turn, place: impl FnOnce() -> Place) -> bool {
-        self.get(place).is_some_and(|it| it.is_retry(turn))
+        self.get(place).is_some_and(|it| turn.producer == it.latest.producer && !turn.is_behind(it.latest))
     }
 
     fn get(&self, place: impl FnOnce() -> Place) -> Option<&Refused> {
@@ -110,9 +108,10 @@ impl RefusedBatches {
     /// Records a batch for which [`RefusedBatches::before`] has returned an error.
     pub(super) fn note_later(&mut self, turn: Turn, place: &Place) {
         if let Some(first) = self.first.get_mut(place) {
-            if first.is_retry(turn) {
-                first.skipped_by = Some(turn);
+            if first.later_attempts.len() == LATER_ATTEMPTS_MAX {
+                first.later_attempts.pop_front();
             }
+            first.later_attempts.push_back(turn.sequence);
             first.latest = turn;
         }
     }
@@ -129,7 +128,8 @@ impl RefusedBatches {
             Some(error) if error.is_retriable() => error,
             Some(_) => return,
         };
-        let mut refused = Refused { turn, error, at: Instant::now(), latest: turn, skipped_by: None };
+        let mut refused =
+            Refused { turn, error, at: Instant::now(), latest: turn, later_attempts: VecDeque::new() };
         let place = place();
         match self.first.get(&place) {
             Some(first) if turn.is_behind(first.turn) => refused.turn = first.turn,
@@ -172,19 +172,21 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_repeated_until_the_second_retry_that_skips_its_batch() {
+    fn a_failure_is_repeated_until_a_later_batch_comes_a_third_time() {
         let place = || (TopicId::NIL, TopicName::from("t"), 0);
         let turn = |sequence| Turn { producer: (7, 0), sequence };
         let refused = Some(ErrorCode::NotLeaderOrFollower);
         let mut batches = RefusedBatches::default();
         // A retry of the failed batch starts the count again.
-        for retries in [[1, 2, 3], [3, 2, 1]] {
+        let cases: [&[i32]; 4] =
+            [&[1, 2, 3, 1, 2, 3], &[1, 2, 3, 3, 2, 1], &[2, 1, 1, 2], &[1, 5, 6, 7, 8, 9, 5, 6, 7, 8, 9]];
+        for (attempts, third) in cases.into_iter().zip([1, 1, 2, 5]) {
             batches.note(turn(0), refused, place);
-            for sequence in [1, 2, 3].into_iter().chain(retries) {
+            for &sequence in attempts {
                 assert_eq!(batches.before(turn(sequence), place), refused);
                 batches.note_later(turn(sequence), &place());
             }
-            assert_eq!(batches.before(turn(1), place), None);
+            assert_eq!(batches.before(turn(third), place), None);
         }
     }
 
