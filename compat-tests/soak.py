@@ -71,7 +71,7 @@ def numbers(stop):
     """0, 1, 2, … without gaps, paced."""
     count, began = 0, time.monotonic()
     while not stop.exists():
-        while count < (time.monotonic() - began) * PER_SECOND:
+        while count < (time.monotonic() - began) * PER_SECOND and not stop.exists():
             yield count
             count += 1
         time.sleep(0.02)

@@ -50,3 +50,12 @@ def test_a_client_that_crashes_fails_the_soak_with_its_output(tmp_path):
     client = soak.Client(tmp_path, "no-such-role", "member", "unused", tmp_path / "stop")
     with pytest.raises(AssertionError, match=r"(?s)member exited with 1: .*no-such-role"):
         client.end()
+
+
+def test_a_producer_that_is_behind_its_pace_stops(tmp_path, monkeypatch):
+    monkeypatch.setattr(soak, "PER_SECOND", 1e12)
+    stop = tmp_path / "stop"
+    numbers = soak.numbers(stop)
+    assert next(numbers) == 0
+    stop.touch()
+    assert next(numbers, None) is None
