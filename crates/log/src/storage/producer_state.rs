@@ -701,6 +701,12 @@ pub(super) fn marker_of(batch: &Batch<'_>) -> Result<Option<EndTxnMarker>, Repla
     }
 }
 
+/// True if a producer uses `sequence` after `other`. Sequence numbers continue at 0 after `i32::MAX`.
+#[doc(hidden)]
+pub fn is_later_sequence(sequence: i32, other: i32) -> bool {
+    (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
+}
+
 /// A client's sequence numbers go on where the last batch of the epoch ended, and begin at 0 in a new epoch.
 fn check_sequence(
     header: BatchHeader<'_>,

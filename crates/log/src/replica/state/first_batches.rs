@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::storage::producer_state::is_later_sequence;
 use crate::types::{Ms, ProducerEpoch, ProducerId};
 
 /// How long a producer is assumed to have batches in flight to an earlier leader: three times the default `metadata.max.age.ms`.
@@ -19,7 +20,7 @@ const PRODUCERS_MAX: usize = 10_000;
 #[derive(Default)]
 pub(in crate::replica) struct FirstBatches {
     guarded_until: Option<Ms>,
-    /// The highest base sequence that was rejected.
+    /// The latest base sequence that was rejected.
     rejected: BTreeMap<(ProducerId, ProducerEpoch), i32>,
 }
 
@@ -42,10 +43,9 @@ impl FirstBatches {
     ) -> bool {
         self.expire(now);
         let is_admitted = !self.is_guarded()
-            || sequence == 0
             || match self.rejected.get(&producer) {
-                Some(&highest) => sequence <= highest,
-                None => self.rejected.len() >= PRODUCERS_MAX,
+                Some(&latest) => !is_later_sequence(sequence, latest),
+                None => sequence == 0 || self.rejected.len() >= PRODUCERS_MAX,
             };
         if !is_admitted {
             self.rejected.insert(producer, sequence);
@@ -71,6 +71,13 @@ mod tests {
         assert_eq!([5, 9, 5].map(|sequence| batches.admit((2, 0), sequence, 0)), [false, false, true]);
         assert!(batches.admit((2, 0), 3, 0), "its first attempt went to the old leader");
         assert_eq!([5, 5].map(|sequence| batches.admit((2, 1), sequence, 0)), [false, true]);
+    }
+
+    #[test]
+    fn a_wrapped_sequence_is_not_a_retry() {
+        let mut batches = FirstBatches::after_leader_change(0);
+        let admitted = [i32::MAX, 0, 4, i32::MAX - 1].map(|sequence| batches.admit((1, 0), sequence, 0));
+        assert_eq!(admitted, [false, false, false, true]);
     }
 
     #[test]

@@ -132,8 +132,13 @@ impl ReplicaManager {
 
     fn expire_producers_in(&self, index: usize, now: Ms, expire_after: Ms) {
         self.for_each_in(index, |partition| {
-            expire_producers(partition, now, expire_after);
-            partition.lock().first_batches.expire(self.shared.now());
+            let mut state = partition.lock();
+            state.first_batches.expire(self.shared.now());
+            if state.log_if_any().is_some() {
+                partition.serving_reads(&mut state, |state| {
+                    state.log().remove_expired_producers(now, expire_after)
+                });
+            }
         });
         // A move involves two directories, and either may hang.
         if index == 0 && !self.shared.dirs.iter().any(|work| work.is_hung()) {
@@ -211,13 +216,6 @@ fn reap(partition: &Partition, now: Ms) {
     if state.registration().is_some_and(|known| known.replicas.len() == 1) && !state.is_log_damaged() {
         state.forget_evicted_damage();
     }
-}
-
-fn expire_producers(partition: &Partition, now: Ms, expire_after: Ms) {
-    with_log(partition, |log| {
-        log.remove_expired_producers(now, expire_after);
-        Ok(())
-    });
 }
 
 fn checkpoint_entry(partition: &Partition) -> Option<(Arc<LogDir>, Offset)> {
