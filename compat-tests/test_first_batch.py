@@ -8,7 +8,7 @@ from rig.mirroring import Site
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("a later batch overtakes the first")
-UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6
+UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT = 3, 6, 7
 JAVA = b"apache-kafka-java"
 # A mirror forwards only the batches of producer ids that its cluster had not issued before it.
 PRODUCER_ID = 1 << 50
@@ -74,14 +74,22 @@ def test_the_first_leader_of_a_topic_keeps_the_order_too(broker, name):
     check_retries_are_written(broker, name, [70, 71])
 
 
-def test_a_forwarded_batch_does_not_overtake_either(cluster, broker, name):
+def test_a_wrapped_sequence_does_not_overtake(broker, name):
     create_topics(broker, name)
-    Site(cluster).run(f"mirror create move --source {broker.bootstrap} --topics {name}")
+    sequences = [2**31 - 2, 2**31 - 1, 0, 1]
+    assert send(broker, name, *sequences[1:]) == [NOT_LEADER_OR_FOLLOWER] * 3
+    check_retries_are_written(broker, name, sequences)
+
+
+@pytest.mark.parametrize("oldest", [0, 1, 2], ids=["sent-to-the-old-leader", "rejected", "after-an-abandoned-one"])
+def test_a_forwarding_mirror_starts_with_the_batch_that_is_retried(cluster, broker, name, oldest):
+    create_topics(broker, name)
+    Site(cluster).run(f"mirror create {name} --source {broker.bootstrap} --topics {name}")
     cluster.until_in_sync(name)
-    Site(cluster).run("mirror forward move")
+    Site(cluster).run(f"mirror forward {name}")
     leader = change_leader(cluster, name)
-    assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER] * 2
-    check_retries_are_written(leader, name, range(4))
+    assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT]
+    check_retries_are_written(leader, name, range(oldest, 4))
 
 
 def test_a_known_producer_needs_no_retry(cluster, name):

@@ -27,6 +27,7 @@ const LAYERS: &[&[&str]] = &[
     &["quorum", "admin"],
     &["replica", "controller"],
     &["coordinator", "share_partition"],
+    &["producer_order"],
     &["mirror", "schema_registry"],
     &["api"],
     &["server", "monitoring"],

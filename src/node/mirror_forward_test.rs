@@ -309,6 +309,19 @@ fn a_batch_that_timed_out_is_not_overtaken_after_a_switch() {
 }
 
 #[test]
+fn a_queue_stops_waiting_for_a_batch_that_is_not_retried() {
+    while_forwarding(|mut rig| async move {
+        rig.change(TopicAction::Promote { timeout_ms: 60_000 }, Some(TopicState::Draining)).await;
+        assert_eq!(rig.call(batch(0)).await, Err(ErrorCode::RequestTimedOut));
+        rig.change(TopicAction::Failover, None).await;
+        for sequence in [1, 2, 2, 1] {
+            assert_eq!(rig.call(batch(sequence)).await, Err(ErrorCode::RequestTimedOut));
+        }
+        assert_eq!((rig.call(batch(1)).await, rig.call(batch(2)).await), (Ok(0), Ok(1)));
+    });
+}
+
+#[test]
 fn held_batches_are_forwarded_when_the_promotion_is_abandoned() {
     while_forwarding(|mut rig| async move {
         rig.change(TopicAction::Promote { timeout_ms: 3000 }, Some(TopicState::Draining)).await;

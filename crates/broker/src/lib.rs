@@ -11,6 +11,8 @@ use ottla_core::{client, config, env, metadata, schema, security, telemetry, typ
 use ottla_formats::schema_format;
 use ottla_log::{replica, storage, tiered};
 
+mod producer_order;
+
 pub mod mirror;
 #[cfg(feature = "schema-registry")]
 pub mod schema_registry;

@@ -43,6 +43,7 @@ impl Api for ApiVersions {
             let (name, version) = (&request.client_software_name, &request.client_software_version);
             let (name, version) = (shortened(name), shortened(version));
             cx.connection.stats.iter().for_each(|stats| stats.set_software(&name, &version));
+            cx.connection.refused_batches.lock().set_software(&name);
             *cx.connection.software.lock() = Some((name, version));
         }
         if cx.version >= IDENTITY_FROM && !is_addressed_to_us(cx, &request) {

@@ -18,11 +18,12 @@ use super::access::{PRODUCE_TOPIC_ID_FROM, RejectedTopics, authorize_produce};
 use super::produce_leaders::{CURRENT_LEADER_FROM, NEXT_LEADER_MAX, has_other_leaders, tell_leaders};
 use super::produce_mirrored::{self, MirroredProduce};
 use super::produce_outcome::{self, MaskedErrors};
-use super::refused_batches::{Place, RefusedBatches, Turn};
+use super::refused_batches::{Place, RefusedBatches};
 use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
 use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
 use crate::mirror::forward::{Forwarder, ProducedBatch};
+use crate::producer_order::{EarlierBatches, Sequence};
 use crate::replica::{
     Acks, Append, AppendError, Appended, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
     TopicReplicas,
@@ -38,8 +39,6 @@ use crate::types::{CollectBTree, ErrorCode, Ms, PartitionIndex, TopicId, TopicNa
 
 /// Who calls itself this may write to coordinators' topics, as with Kafka: an administrator who mends them.
 pub(super) const ADMIN_CLIENT: &str = "__admin_client";
-/// The software name of the Java client (KIP-511).
-const JAVA_CLIENT: &str = "apache-kafka-java";
 /// How long acks=all is waited for at least, whatever a request allows. Some clients allow no time unless they are told to: Kafka has nothing to
 /// wait for where a partition has one replica, and here the disk takes its time.
 pub(super) const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
@@ -100,7 +99,6 @@ struct Producing {
     /// Has an entry for each batch that is done, so it also shows where to continue after a pause.
     response: ProduceResponse,
     writes: Writes,
-    is_java: bool,
 }
 
 /// The writes of a produce, and what its response has to wait for.
@@ -122,12 +120,10 @@ struct Batch<'a> {
     /// The positions of its topic in the response, and of its partition in that topic.
     position: (usize, usize),
     /// `None` unless the producer is idempotent.
-    turn: Option<Turn>,
+    turn: Option<Sequence>,
     /// The error of an earlier batch of the producer, which has to be retried first.
     earlier_failure: Option<ErrorCode>,
-    /// See [`Partition::append_validated`]. Only the Java producer sends to a new leader while batches are in flight to the old one. The
-    /// guard's error harms other clients: kafkajs can lose records in a retry, and franz-go waits for seconds.
-    guards_first_batch: bool,
+    earlier_batches: EarlierBatches,
     is_forwarded: bool,
 }
 
@@ -174,9 +170,8 @@ impl Producing {
     ) -> Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
-        let is_java = cx.connection.software.lock().as_ref().is_some_and(|(name, _)| &**name == JAVA_CLIENT);
         let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
-        Producing { cx, request, rejected, response, writes, is_java }
+        Producing { cx, request, rejected, response, writes }
     }
 
     /// Most produces never pause, and need no future for their appends.
@@ -189,7 +184,7 @@ impl Producing {
 
     /// Writes the remaining batches. `validated` is the result for the batch that paused last.
     fn write_batches(&mut self, mut validated: Option<Validated>) -> Result<(), Pause> {
-        let Producing { cx, request, rejected, response, writes, is_java } = self;
+        let Producing { cx, request, rejected, response, writes } = self;
         let mut refused = cx.connection.refused_batches.lock();
         refused.forget_old();
         let paused_topic = response.responses.len().saturating_sub(1);
@@ -200,7 +195,7 @@ impl Producing {
             let responses = &mut response.responses[at].partition_responses;
             let replicas = rejected.get(&at).map_or_else(|| resolve_topic(cx, topic), |error| Err(*error));
             for data in &topic.partition_data[responses.len()..] {
-                let mut batch = Batch::new(cx, request, data, (at, responses.len()), &refused, *is_java);
+                let mut batch = Batch::new(cx, request, data, (at, responses.len()), &refused);
                 let result = match batch.write(&replicas, validated.take(), writes) {
                     Ok(appended) => Ok(appended),
                     Err(Stop::Failed(failure)) => Err(failure),
@@ -286,14 +281,11 @@ impl<'a> Batch<'a> {
         data: &'a PartitionProduceData,
         position: (usize, usize),
         refused: &RefusedBatches,
-        is_java: bool,
     ) -> Batch<'a> {
         let topic = &request.topic_data[position.0];
-        let turn = Turn::of(data.records.as_deref().unwrap_or_default());
-        // The Java producer retries a batch only when all earlier ones are complete.
-        let may_overtake = turn.filter(|&turn| !(is_java && refused.is_retry(turn, || place(topic, data))));
-        let guards_first_batch = is_java && may_overtake.is_some();
-        let earlier_failure = may_overtake.and_then(|turn| refused.before(turn, || place(topic, data)));
+        let turn = Sequence::of(data.records.as_deref().unwrap_or_default());
+        let (earlier_batches, earlier_failure) =
+            turn.map(|turn| refused.before(turn, || place(topic, data))).unwrap_or_default();
         Batch {
             cx,
             request,
@@ -302,7 +294,7 @@ impl<'a> Batch<'a> {
             position,
             turn,
             earlier_failure,
-            guards_first_batch,
+            earlier_batches,
             is_forwarded: false,
         }
     }
@@ -341,7 +333,7 @@ impl<'a> Batch<'a> {
                     self.records(),
                     checked,
                     &append?,
-                    self.guards_first_batch,
+                    self.earlier_batches.guards_first_batch(),
                     &mut writes.wait,
                 )
                 .map_err(|failure| retriable_if_stale(&partition, failure).into()),
@@ -381,7 +373,9 @@ impl<'a> Batch<'a> {
         };
         writable?;
         // A log accepts any first sequence number from an unknown producer, which would lose the earlier batch.
-        if self.earlier_failure.is_some() && !self.turn.is_some_and(|turn| turn.is_known(partition)) {
+        if self.earlier_failure.is_some()
+            && !self.turn.is_some_and(|turn| partition.knows_producer(turn.producer))
+        {
             return Err(ErrorCode::OutOfOrderSequenceNumber.into());
         }
         if !codec_allowed(self.records(), self.cx.version) {
@@ -406,7 +400,7 @@ impl<'a> Batch<'a> {
             plan,
             append,
             follows_failure,
-            guards_first_batch: self.guards_first_batch,
+            earlier_batches: self.earlier_batches,
         };
         let (bytes, memory) = (forwarder.memory_bytes(&batch), forwarder.memory(partition));
         if mirrored.must_wait(&memory, bytes) {

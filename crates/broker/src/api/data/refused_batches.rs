@@ -8,71 +8,43 @@
 //! * A log that knows it would say that the next one is out of order. librdkafka begins a new epoch for that, and sends all again that it
 //!   has no answer for, on every partition. What was written of these is there twice.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::replica::Partition;
-use crate::types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName};
-use crate::wire::batch::BatchHeader;
+use crate::producer_order::{EarlierBatches, FailedBatch, Sequence};
+use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
 /// Partitions of which a connection remembers something. Of more than that nothing is known, as of those of a new connection.
 const PLACES_MAX: usize = 1000;
 /// What was under way when a batch was refused has come by then. Later its producer may have sent the batch elsewhere, and gone on.
 const UNDER_WAY_MAX: Duration = Duration::from_secs(10);
-/// Two rounds of the five batches that a producer may have in flight.
-const LATER_ATTEMPTS_MAX: usize = 10;
 
 /// A partition as produces name it: by its topic's id or by the name, of which the other is nil or empty.
 pub(super) type Place = (TopicId, TopicName, PartitionIndex);
 
-/// Where a batch stands among those of its producer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Turn {
-    producer: (ProducerId, ProducerEpoch),
-    sequence: i32,
-}
-
-impl Turn {
-    /// That of a batch; `None` if its producer does not number them.
-    pub(super) fn of(batch: &[u8]) -> Option<Turn> {
-        let header = BatchHeader::new(batch).filter(BatchHeader::has_producer_id)?;
-        let producer = (header.producer_id(), header.producer_epoch());
-        Some(Turn { producer, sequence: header.base_sequence() })
-    }
-
-    /// True if the partition's log remembers the producer.
-    pub(super) fn is_known(self, partition: &Partition) -> bool {
-        partition.knows_producer(self.producer.0)
-    }
-
-    /// True if the same producer has sent `other` first. Numbers go on at 0 behind `i32::MAX`.
-    fn is_behind(self, other: Turn) -> bool {
-        let ahead = self.sequence.wrapping_sub(other.sequence) & i32::MAX;
-        self.producer == other.producer && (1..1 << 30).contains(&ahead)
-    }
-}
-
 /// A batch that was refused for the moment.
 #[derive(Debug)]
 struct Refused {
-    turn: Turn,
+    batch: FailedBatch,
     error: ErrorCode,
     at: Instant,
-    /// The batch that failed last: this one, or one that was sent after it.
-    latest: Turn,
-    /// The base sequences of the last [`LATER_ATTEMPTS_MAX`] attempts that got `error` only because of this batch.
-    later_attempts: VecDeque<i32>,
 }
 
 /// See the module. Of each partition, the first batch that was refused and has not come again.
 #[derive(Default, Debug)]
 pub struct RefusedBatches {
     first: BTreeMap<Place, Refused>,
+    assumed: EarlierBatches,
 }
 
 impl RefusedBatches {
+    /// Takes the client's software name, which determines how its retries are recognized.
+    pub(in crate::api) fn set_software(&mut self, name: &str) {
+        self.assumed = EarlierBatches::of_client(name);
+    }
+
     /// Forgets what was refused so long ago that nothing sent behind it is under way any more.
     pub(super) fn forget_old(&mut self) {
         if self.first.is_empty() {
@@ -87,37 +59,28 @@ impl RefusedBatches {
         self.first.values_mut().for_each(|refused| refused.at = Instant::now());
     }
 
-    /// Why a batch was refused that comes before this one. Nearly always there is none at all, and `place` is not asked for.
-    pub(super) fn before(&self, turn: Turn, place: impl FnOnce() -> Place) -> Option<ErrorCode> {
-        let first = self.get(place).filter(|it| turn.is_behind(it.turn))?;
-        // A round of retries may arrive in any order, so a batch can come twice between two attempts of the failed one. A third time shows
-        // that the failed one went to another leader or was abandoned.
-        let attempts = first.later_attempts.iter().filter(|&&sequence| sequence == turn.sequence).count();
-        (attempts < 2).then_some(first.error)
-    }
-
-    /// True if this batch or a later one has failed on the connection.
-    pub(super) fn is_retry(&self, turn: Turn, place: impl FnOnce() -> Place) -> bool {
-        self.get(place).is_some_and(|it| turn.producer == it.latest.producer && !turn.is_behind(it.latest))
-    }
-
-    fn get(&self, place: impl FnOnce() -> Place) -> Option<&Refused> {
-        if self.first.is_empty() { None } else { self.first.get(&place()) }
+    /// Returns what is known about the producer's earlier batches, and the error of one that has to be retried first.
+    /// Calls `place` only if some batch has failed.
+    pub(super) fn before(
+        &self,
+        turn: Sequence,
+        place: impl FnOnce() -> Place,
+    ) -> (EarlierBatches, Option<ErrorCode>) {
+        let first = if self.first.is_empty() { None } else { self.first.get(&place()) };
+        let Some(Refused { batch, error, .. }) = first else { return (self.assumed, None) };
+        let earlier = batch.earlier_batches(turn, self.assumed);
+        (earlier, (earlier != EarlierBatches::Complete && batch.is_before(turn)).then_some(*error))
     }
 
     /// Records a batch for which [`RefusedBatches::before`] has returned an error.
-    pub(super) fn note_later(&mut self, turn: Turn, place: &Place) {
+    pub(super) fn note_later(&mut self, turn: Sequence, place: &Place) {
         if let Some(first) = self.first.get_mut(place) {
-            if first.later_attempts.len() == LATER_ATTEMPTS_MAX {
-                first.later_attempts.pop_front();
-            }
-            first.later_attempts.push_back(turn.sequence);
-            first.latest = turn;
+            first.batch.on_blocked(turn);
         }
     }
 
     /// Takes in what became of a batch, unless it was refused for one before it only. One that is refused for good does not come again.
-    pub(super) fn note(&mut self, turn: Turn, error: Option<ErrorCode>, place: impl FnOnce() -> Place) {
+    pub(super) fn note(&mut self, turn: Sequence, error: Option<ErrorCode>, place: impl FnOnce() -> Place) {
         let error = match error {
             None if self.first.is_empty() => return,
             None => {
@@ -128,15 +91,12 @@ impl RefusedBatches {
             Some(error) if error.is_retriable() => error,
             Some(_) => return,
         };
-        let mut refused =
-            Refused { turn, error, at: Instant::now(), latest: turn, later_attempts: VecDeque::new() };
         let place = place();
-        match self.first.get(&place) {
-            Some(first) if turn.is_behind(first.turn) => refused.turn = first.turn,
-            None if self.first.len() >= PLACES_MAX => return,
-            Some(_) | None => {}
+        let previous = self.first.get(&place).map(|it| &it.batch);
+        if previous.is_some() || self.first.len() < PLACES_MAX {
+            let batch = FailedBatch::new(turn, previous);
+            self.first.insert(place, Refused { batch, error, at: Instant::now() });
         }
-        self.first.insert(place, refused);
     }
 }
 
@@ -147,13 +107,13 @@ mod tests {
     #[test]
     fn what_was_sent_behind_a_refused_batch_is_refused_alike_until_that_has_come() {
         let place = |index| move || (TopicId::NIL, TopicName::from("t"), index);
-        let turn = |epoch, sequence| Turn { producer: (7, epoch), sequence };
+        let turn = |epoch, first| Sequence { producer: 7, epoch, first };
         let refused = Some(ErrorCode::NotLeaderOrFollower);
         let mut batches = RefusedBatches::default();
         batches.note(turn(0, 5), refused, place(0));
         batches.note(turn(0, 9), refused, place(0));
         let is_behind = |batches: &RefusedBatches, turn, index| {
-            let before = batches.before(turn, place(index));
+            let before = batches.before(turn, place(index)).1;
             assert!(before.is_none() || before == refused);
             before.is_some()
         };
@@ -174,7 +134,7 @@ mod tests {
     #[test]
     fn a_failure_is_repeated_until_a_later_batch_comes_a_third_time() {
         let place = || (TopicId::NIL, TopicName::from("t"), 0);
-        let turn = |sequence| Turn { producer: (7, 0), sequence };
+        let turn = |first| Sequence { producer: 7, epoch: 0, first };
         let refused = Some(ErrorCode::NotLeaderOrFollower);
         let mut batches = RefusedBatches::default();
         // A retry of the failed batch starts the count again.
@@ -183,17 +143,17 @@ mod tests {
         for (attempts, third) in cases.into_iter().zip([1, 1, 2, 5]) {
             batches.note(turn(0), refused, place);
             for &sequence in attempts {
-                assert_eq!(batches.before(turn(sequence), place), refused);
+                assert_eq!(batches.before(turn(sequence), place).1, refused);
                 batches.note_later(turn(sequence), &place());
             }
-            assert_eq!(batches.before(turn(third), place), None);
+            assert_eq!(batches.before(turn(third), place).1, None);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_was_refused_is_forgotten_some_time_after_the_partition_refused_anything() {
         let place = |index| move || (TopicId::NIL, TopicName::from("t"), index);
-        let turn = |sequence| Turn { producer: (7, 0), sequence };
+        let turn = |first| Sequence { producer: 7, epoch: 0, first };
         let refused = Some(ErrorCode::NotLeaderOrFollower);
         let mut batches = RefusedBatches::default();
         for index in 0..2 * PLACES_MAX as i32 {
@@ -205,9 +165,9 @@ mod tests {
         tokio::time::advance(UNDER_WAY_MAX / 2).await;
         batches.forget_old();
         assert_eq!(batches.first.len(), 1, "there is room for others");
-        assert_eq!(batches.before(turn(1), place(0)), refused, "the first one may still come");
+        assert_eq!(batches.before(turn(1), place(0)).1, refused, "the first one may still come");
         tokio::time::advance(UNDER_WAY_MAX / 2).await;
         batches.forget_old();
-        assert_eq!(batches.before(turn(6), place(0)), None, "its producer has given it up");
+        assert_eq!(batches.before(turn(6), place(0)).1, None, "its producer has given it up");
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::BATCH_OVERHEAD_BYTES;
-use super::producers::Sequence;
+use crate::producer_order::{EarlierBatches, Sequence};
 use crate::replica::{Append, AppendError, Appended, Partition, ProduceWaitSlot};
 use crate::storage::validate::{AppendPlan, Payload};
 use crate::types::{ErrorCode, Offset};
@@ -28,8 +28,7 @@ pub(crate) struct ProducedBatch<'a> {
     pub(crate) append: Append,
     /// The connection has rejected an earlier batch of this producer with a retriable error.
     pub(crate) follows_failure: bool,
-    /// See [`Partition::append_validated`].
-    pub(crate) guards_first_batch: bool,
+    pub(crate) earlier_batches: EarlierBatches,
 }
 
 impl ProducedBatch<'_> {
@@ -54,7 +53,7 @@ pub(super) struct Ticket {
     /// `None` unless the producer is idempotent.
     pub(super) sequence: Option<Sequence>,
     pub(super) follows_failure: bool,
-    pub(super) guards_first_batch: bool,
+    pub(super) earlier_batches: EarlierBatches,
     pub(super) queued_at: Instant,
     pub(super) deadline: Instant,
     /// The local log end offset when the batch was last sent.
@@ -72,13 +71,13 @@ impl QueuedBatch {
         memory: OwnedSemaphorePermit,
         deadline: Instant,
     ) -> (QueuedBatch, oneshot::Receiver<Outcome>) {
-        let ProducedBatch { records, plan, append, follows_failure, guards_first_batch } = batch;
+        let ProducedBatch { records, plan, append, follows_failure, earlier_batches } = batch;
         let (outcome, receiver) = oneshot::channel();
         let ticket = Ticket {
             number: 0,
             sequence: Sequence::of(records),
             follows_failure,
-            guards_first_batch,
+            earlier_batches,
             queued_at: Instant::now(),
             deadline,
             sent_at_offset: 0,

@@ -8,43 +8,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::types::{ProducerEpoch, ProducerId};
-use crate::wire::batch::BatchHeader;
+use crate::producer_order::{EarlierBatches, FailedBatch, Sequence};
+use crate::types::ProducerId;
 
 /// The batches that were sent behind a failed one have arrived by then, and no source has expired a producer yet.
 pub(super) const RETENTION: Duration = Duration::from_secs(30);
 const PRODUCERS_MAX: usize = 1000;
-
-/// The place of a batch among those of its producer.
-#[derive(Clone, Copy)]
-pub(super) struct Sequence {
-    pub(super) producer: ProducerId,
-    pub(super) epoch: ProducerEpoch,
-    pub(super) first: i32,
-}
-
-impl Sequence {
-    pub(super) fn of(records: &[u8]) -> Option<Sequence> {
-        let header = BatchHeader::new(records).filter(BatchHeader::has_producer_id)?;
-        Some(Sequence {
-            producer: header.producer_id(),
-            epoch: header.producer_epoch(),
-            first: header.base_sequence(),
-        })
-    }
-
-    /// Sequence numbers continue at 0 after `i32::MAX`.
-    fn is_after(self, other: Sequence) -> bool {
-        self.epoch == other.epoch && (1..1 << 30).contains(&(self.first.wrapping_sub(other.first) & i32::MAX))
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Producers {
     /// When the source last accepted a batch.
     accepted: BTreeMap<ProducerId, Instant>,
     /// The first batch that the producer has to send again.
-    failed: BTreeMap<ProducerId, (Sequence, Instant)>,
+    failed: BTreeMap<ProducerId, (FailedBatch, Instant)>,
 }
 
 impl Producers {
@@ -60,12 +36,31 @@ impl Producers {
         self.accepted.get(&producer).is_some_and(|at| at.elapsed() < RETENTION)
     }
 
-    pub(super) fn on_failed(&mut self, sequence: Sequence, queued_at: Instant) {
+    /// Returns what the arrival of a batch shows about its producer's earlier ones, and stops waiting for them if they are complete.
+    pub(super) fn on_arrival(&mut self, sequence: Sequence, assumed: EarlierBatches) -> EarlierBatches {
+        let Some((failed, _)) = self.failed.get_mut(&sequence.producer) else { return assumed };
+        let earlier = failed.earlier_batches(sequence, assumed);
+        if earlier == EarlierBatches::Complete && failed.is_before(sequence) {
+            // Old attempts of later batches may be ahead of this one in the queue, and must not overtake it.
+            *failed = FailedBatch::new(sequence, None);
+        }
+        earlier
+    }
+
+    /// Records a retriable error. `is_gap` means that the batch failed only because an earlier one is missing.
+    pub(super) fn on_failed(&mut self, sequence: Sequence, queued_at: Instant, is_gap: bool) {
         if self.failed.len() >= PRODUCERS_MAX {
             self.failed.retain(|_, (_, at)| queued_at < *at + RETENTION);
         }
-        if !self.follows_failure(sequence, queued_at) && self.failed.len() < PRODUCERS_MAX {
-            self.failed.insert(sequence.producer, (sequence, Instant::now()));
+        let (follows_failure, has_room) =
+            (self.follows_failure(sequence, queued_at), self.failed.len() < PRODUCERS_MAX);
+        match self.failed.get_mut(&sequence.producer) {
+            Some((failed, _)) if follows_failure && is_gap => failed.on_blocked(sequence),
+            None if !has_room => {}
+            previous => {
+                let failed = FailedBatch::new(sequence, previous.filter(|_| follows_failure).map(|it| &it.0));
+                self.failed.insert(sequence.producer, (failed, Instant::now()));
+            }
         }
     }
 
@@ -78,7 +73,7 @@ impl Producers {
     pub(super) fn follows_failure(&self, sequence: Sequence, queued_at: Instant) -> bool {
         self.failed
             .get(&sequence.producer)
-            .is_some_and(|&(failed, at)| sequence.is_after(failed) && queued_at < at + RETENTION)
+            .is_some_and(|(failed, at)| failed.is_before(sequence) && queued_at < *at + RETENTION)
     }
 
     pub(super) fn has_recent_failures(&self) -> bool {

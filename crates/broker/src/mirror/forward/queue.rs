@@ -19,7 +19,6 @@ use super::sender::{Sender, SourceResult};
 use super::{Forwarder, key_of};
 use crate::replica::{AppendError, Appended, Partition, ProduceWaitSlot};
 use crate::schema::mirror::{MirroredTopic, TopicState};
-use crate::storage::validate::AppendPlan;
 use crate::types::{ErrorCode, Offset, WriteBug};
 use crate::wire::batch::BatchHeader;
 
@@ -100,6 +99,9 @@ impl PartitionQueue {
         self.partition = Arc::clone(&batch.partition);
         self.arrivals += 1;
         batch.ticket.number = self.arrivals;
+        if let Some(sequence) = batch.ticket.sequence {
+            batch.ticket.earlier_batches = self.producers.on_arrival(sequence, batch.ticket.earlier_batches);
+        }
         self.wait(batch);
     }
 
@@ -159,14 +161,14 @@ impl PartitionQueue {
     fn forward(&mut self, topic: &MirroredTopic, now: Instant) {
         while let Some((_, mut batch)) = self.waiting.pop_first() {
             let allowed = self.forwarder.check_state(&self.partition, topic, &batch.records);
-            if let Err(error) = allowed.and_then(|()| self.check_order(&batch.ticket, &batch.plan)) {
+            if let Err(error) = allowed.and_then(|()| self.check_order(&batch.ticket)) {
                 self.finish(batch.ticket, Err(error));
                 continue;
             }
             if now < self.retry_at || !self.may_pipeline(&batch.ticket) {
                 return self.wait(batch);
             }
-            if batch.ticket.guards_first_batch
+            if batch.ticket.earlier_batches.guards_first_batch()
                 && batch.ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer))
                 && let Err(error) = self.partition.check_first_batch(&batch.plan)
             {
@@ -213,13 +215,9 @@ impl PartitionQueue {
     }
 
     /// Fails a batch that a log would accept in place of an earlier one, which the producer has yet to send again.
-    fn check_order(&self, ticket: &Ticket, plan: &AppendPlan) -> Result<(), AppendError> {
+    fn check_order(&self, ticket: &Ticket) -> Result<(), AppendError> {
         let overtakes = self.follows_failure(ticket)
             && ticket.sequence.is_some_and(|it| !self.partition.knows_producer(it.producer));
-        if overtakes && ticket.guards_first_batch {
-            // The partition has to see this attempt to recognize its retry.
-            self.partition.check_first_batch(plan)?;
-        }
         if overtakes { Err(ErrorCode::OutOfOrderSequenceNumber.into()) } else { Ok(()) }
     }
 
@@ -328,12 +326,12 @@ impl PartitionQueue {
         {
             append.now = self.forwarder.context.env.clock.now();
             let mut wait = ProduceWaitSlot::default();
-            let appended = self.check_order(&ticket, &plan).and_then(|()| {
+            let appended = self.check_order(&ticket).and_then(|()| {
                 self.partition.append_validated(
                     &records,
                     Ok(plan),
                     &append,
-                    ticket.guards_first_batch,
+                    ticket.earlier_batches.guards_first_batch(),
                     &mut wait,
                 )
             });
@@ -342,9 +340,10 @@ impl PartitionQueue {
     }
 
     fn finish(&mut self, ticket: Ticket, outcome: Outcome) {
+        let has_gap = outcome.as_ref().is_err_and(|error| is_gap(error.code));
         let outcome = outcome.map_err(|error| match error.code {
             ErrorCode::RequestTimedOut => error,
-            code if is_gap(code) && (self.follows_failure(&ticket) || self.partition.may_be_stale()) => {
+            _ if has_gap && (self.follows_failure(&ticket) || self.partition.may_be_stale()) => {
                 timed_out("an earlier batch of this producer must be sent again first")
             }
             code if ticket.may_be_written => timed_out(error.message.as_deref().unwrap_or(code.name())),
@@ -353,7 +352,7 @@ impl PartitionQueue {
         match (ticket.sequence, &outcome) {
             (Some(sequence), Ok(_)) => self.producers.on_acknowledged(sequence),
             (Some(sequence), Err(error)) if error.code.is_retriable() => {
-                self.producers.on_failed(sequence, ticket.queued_at)
+                self.producers.on_failed(sequence, ticket.queued_at, has_gap)
             }
             _ => {}
         }

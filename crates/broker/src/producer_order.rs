@@ -1,0 +1,114 @@
+//! Decides whether a batch of an idempotent producer would overtake an earlier one that has failed.
+//!
+//! A connection applies the rule to the batches that it rejects. A mirror's queue applies it to forwarded batches, which fail later.
+
+use std::collections::VecDeque;
+
+use crate::storage::producer_state::{BATCHES_RETAINED, is_later_sequence};
+use crate::types::{ProducerEpoch, ProducerId};
+use crate::wire::batch::BatchHeader;
+
+/// A round of retries may arrive in any order, so a batch can come twice between two attempts of the failed one. A third time shows that
+/// the failed one went to another leader or was abandoned.
+const BLOCKED_ATTEMPTS: usize = 2;
+
+/// The position of a batch among those of its producer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sequence {
+    pub(crate) producer: ProducerId,
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) first: i32,
+}
+
+impl Sequence {
+    /// `None` unless the producer is idempotent.
+    pub(crate) fn of(records: &[u8]) -> Option<Sequence> {
+        let header = BatchHeader::new(records).filter(BatchHeader::has_producer_id)?;
+        Some(Sequence {
+            producer: header.producer_id(),
+            epoch: header.producer_epoch(),
+            first: header.base_sequence(),
+        })
+    }
+
+    fn has_same_producer(self, other: Sequence) -> bool {
+        (self.producer, self.epoch) == (other.producer, other.epoch)
+    }
+
+    fn is_after(self, other: Sequence) -> bool {
+        self.has_same_producer(other) && is_later_sequence(self.first, other.first)
+    }
+}
+
+/// What is known about the batches that a producer sent before the current one.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) enum EarlierBatches {
+    /// Those that are in flight went to this broker.
+    #[default]
+    SentHere,
+    /// Some may be in flight to an earlier leader. Only the Java producer does that.
+    SentAnywhere,
+    /// The producer will not send any of them again.
+    Complete,
+}
+
+impl EarlierBatches {
+    /// What to assume of a client with this software name (KIP-511).
+    pub(crate) fn of_client(software: &str) -> EarlierBatches {
+        if software == "apache-kafka-java" { EarlierBatches::SentAnywhere } else { EarlierBatches::SentHere }
+    }
+
+    /// See [`crate::replica::Partition::append_validated`]. The guard's error harms clients other than Java's: kafkajs can lose records in
+    /// a retry, and franz-go waits for seconds.
+    pub(crate) fn guards_first_batch(self) -> bool {
+        self == EarlierBatches::SentAnywhere
+    }
+}
+
+/// The oldest batch that a producer has to send again, and the attempts that have failed since.
+#[derive(Debug)]
+pub(crate) struct FailedBatch {
+    oldest: Sequence,
+    /// The batch that failed last: `oldest`, or one that was sent after it.
+    latest: Sequence,
+    /// The base sequences of the last attempts that failed only because of `oldest`.
+    blocked: VecDeque<i32>,
+}
+
+impl FailedBatch {
+    /// Records a batch that failed with a retriable error of its own. `previous` is the record that the result replaces.
+    pub(crate) fn new(sequence: Sequence, previous: Option<&FailedBatch>) -> FailedBatch {
+        let oldest = previous.filter(|it| it.is_before(sequence)).map_or(sequence, |it| it.oldest);
+        FailedBatch { oldest, latest: sequence, blocked: VecDeque::new() }
+    }
+
+    pub(crate) fn is_before(&self, sequence: Sequence) -> bool {
+        sequence.is_after(self.oldest)
+    }
+
+    pub(crate) fn is_after(&self, sequence: Sequence) -> bool {
+        self.oldest.is_after(sequence)
+    }
+
+    /// Returns `Complete` if the arrival of this batch shows it, and `assumed` otherwise.
+    pub(crate) fn earlier_batches(&self, sequence: Sequence, assumed: EarlierBatches) -> EarlierBatches {
+        // The Java producer retries a batch only when all earlier ones are complete.
+        let is_java_retry = assumed == EarlierBatches::SentAnywhere && !sequence.is_after(self.latest);
+        let attempts = self.blocked.iter().filter(|&&first| first == sequence.first).count();
+        if sequence.has_same_producer(self.oldest) && (is_java_retry || attempts >= BLOCKED_ATTEMPTS) {
+            EarlierBatches::Complete
+        } else {
+            assumed
+        }
+    }
+
+    /// Records a later batch that failed only because of this one.
+    pub(crate) fn on_blocked(&mut self, sequence: Sequence) {
+        debug_assert!(self.is_before(sequence));
+        if self.blocked.len() == BLOCKED_ATTEMPTS * BATCHES_RETAINED {
+            self.blocked.pop_front();
+        }
+        self.blocked.push_back(sequence.first);
+        self.latest = sequence;
+    }
+}
