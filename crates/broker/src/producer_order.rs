@@ -69,7 +69,7 @@ impl EarlierBatches {
 #[derive(Debug)]
 pub(crate) struct FailedBatch {
     oldest: Sequence,
-    /// The batch that failed last: `oldest`, or one that was sent after it.
+    /// The batch with the latest sequence that has failed.
     latest: Sequence,
     /// The base sequences of the last attempts that failed only because of `oldest`.
     blocked: VecDeque<i32>,
@@ -79,15 +79,16 @@ impl FailedBatch {
     /// Records a batch that failed with a retriable error of its own. `previous` is the record that the result replaces.
     pub(crate) fn new(sequence: Sequence, previous: Option<&FailedBatch>) -> FailedBatch {
         let oldest = previous.filter(|it| it.is_before(sequence)).map_or(sequence, |it| it.oldest);
-        FailedBatch { oldest, latest: sequence, blocked: VecDeque::new() }
+        let latest = previous.map(|it| it.latest).filter(|it| it.is_after(sequence)).unwrap_or(sequence);
+        FailedBatch { oldest, latest, blocked: VecDeque::new() }
     }
 
     pub(crate) fn is_before(&self, sequence: Sequence) -> bool {
         sequence.is_after(self.oldest)
     }
 
-    pub(crate) fn is_after(&self, sequence: Sequence) -> bool {
-        self.oldest.is_after(sequence)
+    pub(crate) fn epoch(&self) -> ProducerEpoch {
+        self.oldest.epoch
     }
 
     /// Returns `Complete` if the arrival of this batch shows it, and `assumed` otherwise.
@@ -109,6 +110,19 @@ impl FailedBatch {
             self.blocked.pop_front();
         }
         self.blocked.push_back(sequence.first);
-        self.latest = sequence;
+        if sequence.is_after(self.latest) {
+            self.latest = sequence;
+        }
+    }
+
+    /// Waits for this batch instead of an earlier one.
+    pub(crate) fn skip_to(&mut self, sequence: Sequence) {
+        *self = FailedBatch { oldest: sequence, ..FailedBatch::new(sequence, Some(self)) };
+    }
+
+    /// Records an acknowledged batch. Returns true if the producer still has to retry a later one.
+    pub(crate) fn on_acknowledged(&mut self, sequence: Sequence) -> bool {
+        self.blocked.clear();
+        self.latest.is_after(sequence)
     }
 }

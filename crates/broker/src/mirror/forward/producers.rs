@@ -42,32 +42,42 @@ impl Producers {
         let earlier = failed.earlier_batches(sequence, assumed);
         if earlier == EarlierBatches::Complete && failed.is_before(sequence) {
             // Old attempts of later batches may be ahead of this one in the queue, and must not overtake it.
-            *failed = FailedBatch::new(sequence, None);
+            failed.skip_to(sequence);
         }
         earlier
     }
 
     /// Records a retriable error. `is_gap` means that the batch failed only because an earlier one is missing.
     pub(super) fn on_failed(&mut self, sequence: Sequence, queued_at: Instant, is_gap: bool) {
+        if self.has_old_epoch(sequence) {
+            return;
+        }
         if self.failed.len() >= PRODUCERS_MAX {
             self.failed.retain(|_, (_, at)| queued_at < *at + RETENTION);
         }
-        let (follows_failure, has_room) =
-            (self.follows_failure(sequence, queued_at), self.failed.len() < PRODUCERS_MAX);
-        match self.failed.get_mut(&sequence.producer) {
-            Some((failed, _)) if follows_failure && is_gap => failed.on_blocked(sequence),
+        let has_room = self.failed.len() < PRODUCERS_MAX;
+        match self.failed.get_mut(&sequence.producer).filter(|(_, at)| queued_at < *at + RETENTION) {
+            Some((failed, _)) if is_gap && failed.is_before(sequence) => failed.on_blocked(sequence),
             None if !has_room => {}
             previous => {
-                let failed = FailedBatch::new(sequence, previous.filter(|_| follows_failure).map(|it| &it.0));
+                let failed = FailedBatch::new(sequence, previous.map(|(failed, _)| &*failed));
                 self.failed.insert(sequence.producer, (failed, Instant::now()));
             }
         }
     }
 
     pub(super) fn on_acknowledged(&mut self, sequence: Sequence) {
-        if self.failed.get(&sequence.producer).is_some_and(|(failed, _)| !failed.is_after(sequence)) {
+        if !self.has_old_epoch(sequence)
+            && let Some((failed, _)) = self.failed.get_mut(&sequence.producer)
+            && !failed.on_acknowledged(sequence)
+        {
             self.failed.remove(&sequence.producer);
         }
+    }
+
+    /// A batch can stay in flight to the source until after its producer has started a new epoch. Its result says nothing about that epoch.
+    fn has_old_epoch(&self, sequence: Sequence) -> bool {
+        self.failed.get(&sequence.producer).is_some_and(|(failed, _)| sequence.epoch < failed.epoch())
     }
 
     pub(super) fn follows_failure(&self, sequence: Sequence, queued_at: Instant) -> bool {
@@ -78,5 +88,48 @@ impl Producers {
 
     pub(super) fn has_recent_failures(&self) -> bool {
         self.failed.values().any(|(_, at)| at.elapsed() < RETENTION)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(epoch: i16, first: i32) -> Sequence {
+        Sequence { producer: 7, epoch, first }
+    }
+
+    #[test]
+    fn a_late_result_from_an_old_epoch_does_not_erase_a_failure() {
+        let (mut producers, now) = (Producers::default(), Instant::now());
+        producers.on_failed(batch(1, 0), now, false);
+        producers.on_failed(batch(0, 0), now, false);
+        assert!(producers.follows_failure(batch(1, 1), now));
+        producers.on_acknowledged(batch(0, 0));
+        assert!(producers.follows_failure(batch(1, 1), now));
+        producers.on_acknowledged(batch(2, 0));
+        assert!(!producers.has_recent_failures());
+    }
+
+    #[test]
+    fn a_failure_outlasts_the_acknowledgement_of_an_earlier_batch() {
+        let (mut producers, now) = (Producers::default(), Instant::now());
+        for first in [0, 1, 0] {
+            producers.on_failed(batch(0, first), now, false);
+        }
+        producers.on_acknowledged(batch(0, 0));
+        assert!(producers.follows_failure(batch(0, 2), now));
+        producers.on_acknowledged(batch(0, 1));
+        assert!(!producers.has_recent_failures());
+    }
+
+    #[test]
+    fn an_old_attempt_does_not_overtake_the_retry_that_ends_the_wait() {
+        let (mut producers, now) = (Producers::default(), Instant::now());
+        for first in [0, 1, 0] {
+            producers.on_failed(batch(0, first), now, false);
+        }
+        assert_eq!(producers.on_arrival(batch(0, 1), EarlierBatches::SentAnywhere), EarlierBatches::Complete);
+        assert_eq!([1, 2].map(|first| producers.follows_failure(batch(0, first), now)), [false, true]);
     }
 }
