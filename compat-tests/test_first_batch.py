@@ -54,6 +54,12 @@ def change_leader(cluster, topic):
     return new
 
 
+def forward(cluster, source, topic):
+    Site(cluster).run(f"mirror create {topic} --source {source.bootstrap} --topics {topic}")
+    cluster.until_in_sync(topic)
+    Site(cluster).run(f"mirror forward {topic}")
+
+
 def check_retries_are_written(leader, topic, sequences):
     assert send(leader, topic, *sequences) == [wire.NO_ERROR] * len(sequences)
     assert [it for it in Site(leader).values(topic) if it != "probe"] == [str(it) for it in sequences]
@@ -84,12 +90,19 @@ def test_a_wrapped_sequence_does_not_overtake(broker, name):
 @pytest.mark.parametrize("oldest", [0, 1, 2], ids=["sent-to-the-old-leader", "rejected", "after-an-abandoned-one"])
 def test_a_forwarding_mirror_starts_with_the_batch_that_is_retried(cluster, broker, name, oldest):
     create_topics(broker, name)
-    Site(cluster).run(f"mirror create {name} --source {broker.bootstrap} --topics {name}")
-    cluster.until_in_sync(name)
-    Site(cluster).run(f"mirror forward {name}")
+    forward(cluster, broker, name)
     leader = change_leader(cluster, name)
     assert send(leader, name, 1, 2) == [NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT]
     check_retries_are_written(leader, name, range(oldest, 4))
+
+
+@pytest.mark.parametrize("sequence, error", [(1, wire.NO_ERROR), (2, NOT_LEADER_OR_FOLLOWER)])
+def test_a_new_leader_of_a_mirror_forwards_no_gap(cluster, broker, name, sequence, error):
+    """The source may have expired a producer that the mirror knows."""
+    create_topics(broker, name)
+    assert send(broker, name, 0) == [wire.NO_ERROR]
+    forward(cluster, broker, name)
+    assert send(change_leader(cluster, name), name, sequence) == [error]
 
 
 def test_a_known_producer_needs_no_retry(cluster, name):

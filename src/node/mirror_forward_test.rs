@@ -309,6 +309,27 @@ fn a_batch_that_timed_out_is_not_overtaken_after_a_switch() {
 }
 
 #[test]
+fn a_batch_is_not_forwarded_past_a_failed_one_even_if_the_copy_knows_the_producer() {
+    while_forwarding(|mut rig| async move {
+        let id = rig.send(batch(0)).await;
+        rig.accept(0, id).await;
+        let id = rig.send(batch(1)).await;
+        rig.expect(batch(1)).await.send(Ok(1)).unwrap();
+        assert_eq!(rig.outcome(id).await, Err(ErrorCode::RequestTimedOut));
+        assert_eq!(rig.call(batch(2)).await, Err(ErrorCode::RequestTimedOut));
+        assert!(rig.forwarded.is_empty());
+        let ids = [rig.send(batch(1)).await, rig.send(batch(2)).await];
+        for sequence in [1, 2] {
+            rig.expect(batch(sequence)).await.send(Ok(sequence.into())).unwrap();
+        }
+        for (sequence, id) in (1..).zip(ids) {
+            rig.copy(sequence);
+            assert_eq!(rig.outcome(id).await, Ok(sequence.into()));
+        }
+    });
+}
+
+#[test]
 fn a_queue_stops_waiting_for_a_batch_that_is_not_retried() {
     while_forwarding(|mut rig| async move {
         rig.change(TopicAction::Promote { timeout_ms: 60_000 }, Some(TopicState::Draining)).await;

@@ -13,7 +13,7 @@ use crate::wire::batch::BatchHeader;
 const BLOCKED_ATTEMPTS: usize = 2;
 
 /// The position of a batch among those of its producer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sequence {
     pub(crate) producer: ProducerId,
     pub(crate) epoch: ProducerEpoch,
@@ -29,6 +29,11 @@ impl Sequence {
             epoch: header.producer_epoch(),
             first: header.base_sequence(),
         })
+    }
+
+    /// The position of the following batch, if this one has so many records.
+    pub(crate) fn next(self, records: i32) -> Sequence {
+        Sequence { first: self.first.wrapping_add(records) & i32::MAX, ..self }
     }
 
     fn has_same_producer(self, other: Sequence) -> bool {
@@ -121,8 +126,11 @@ impl FailedBatch {
     }
 
     /// Records an acknowledged batch. Returns true if the producer still has to retry a later one.
-    pub(crate) fn on_acknowledged(&mut self, sequence: Sequence) -> bool {
-        self.blocked.clear();
-        self.latest.is_after(sequence)
+    pub(crate) fn on_acknowledged(&mut self, sequence: Sequence, records: i32) -> bool {
+        let has_later = self.latest.is_after(sequence);
+        if has_later && !self.oldest.is_after(sequence) {
+            self.skip_to(sequence.next(records));
+        }
+        has_later
     }
 }

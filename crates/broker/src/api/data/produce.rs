@@ -422,7 +422,7 @@ impl<'a> Batch<'a> {
                 refused.note_later(turn, &place(self.topic, self.data));
                 return Err(produce_outcome::repeated_failure(earlier));
             }
-            // Only the source can tell whether this batch is in sequence, so the earlier failure still counts.
+            // The batch is only queued, so the earlier failure still counts.
             (Some(turn), Some(_)) if self.is_forwarded => {
                 refused.note_later(turn, &place(self.topic, self.data))
             }

@@ -52,6 +52,7 @@ pub(super) struct Ticket {
     pub(super) number: u64,
     /// `None` unless the producer is idempotent.
     pub(super) sequence: Option<Sequence>,
+    pub(super) record_count: i32,
     pub(super) follows_failure: bool,
     pub(super) earlier_batches: EarlierBatches,
     pub(super) queued_at: Instant,
@@ -76,6 +77,7 @@ impl QueuedBatch {
         let ticket = Ticket {
             number: 0,
             sequence: Sequence::of(records),
+            record_count: plan.records,
             follows_failure,
             earlier_batches,
             queued_at: Instant::now(),

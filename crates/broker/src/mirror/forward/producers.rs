@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::producer_order::{EarlierBatches, FailedBatch, Sequence};
 use crate::types::ProducerId;
 
-/// The batches that were sent behind a failed one have arrived by then, and no source has expired a producer yet.
+/// The batches that were sent behind a failed one have arrived by then, and a source rarely expires a producer so soon.
 pub(super) const RETENTION: Duration = Duration::from_secs(30);
 const PRODUCERS_MAX: usize = 1000;
 
@@ -31,7 +31,7 @@ impl Producers {
         self.accepted.insert(sequence.producer, Instant::now());
     }
 
-    /// True if the source rejects a gap in this producer's sequence.
+    /// True if the source can be expected to reject a gap in this producer's sequence.
     pub(super) fn is_known_at_source(&self, producer: ProducerId) -> bool {
         self.accepted.get(&producer).is_some_and(|at| at.elapsed() < RETENTION)
     }
@@ -66,10 +66,11 @@ impl Producers {
         }
     }
 
-    pub(super) fn on_acknowledged(&mut self, sequence: Sequence) {
+    /// The source's acceptance is not enough to end a failure, because a failover may still append the batches locally.
+    pub(super) fn on_acknowledged(&mut self, sequence: Sequence, records: i32) {
         if !self.has_old_epoch(sequence)
             && let Some((failed, _)) = self.failed.get_mut(&sequence.producer)
-            && !failed.on_acknowledged(sequence)
+            && !failed.on_acknowledged(sequence, records)
         {
             self.failed.remove(&sequence.producer);
         }
@@ -105,9 +106,9 @@ mod tests {
         producers.on_failed(batch(1, 0), now, false);
         producers.on_failed(batch(0, 0), now, false);
         assert!(producers.follows_failure(batch(1, 1), now));
-        producers.on_acknowledged(batch(0, 0));
+        producers.on_acknowledged(batch(0, 0), 1);
         assert!(producers.follows_failure(batch(1, 1), now));
-        producers.on_acknowledged(batch(2, 0));
+        producers.on_acknowledged(batch(2, 0), 1);
         assert!(!producers.has_recent_failures());
     }
 
@@ -117,9 +118,9 @@ mod tests {
         for first in [0, 1, 0] {
             producers.on_failed(batch(0, first), now, false);
         }
-        producers.on_acknowledged(batch(0, 0));
-        assert!(producers.follows_failure(batch(0, 2), now));
-        producers.on_acknowledged(batch(0, 1));
+        producers.on_acknowledged(batch(0, 0), 1);
+        assert_eq!([1, 2].map(|first| producers.follows_failure(batch(0, first), now)), [false, true]);
+        producers.on_acknowledged(batch(0, 1), 1);
         assert!(!producers.has_recent_failures());
     }
 

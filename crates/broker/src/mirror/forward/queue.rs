@@ -160,18 +160,14 @@ impl PartitionQueue {
     /// Sends the waiting batches, or rejects them if the topic is read-only again.
     fn forward(&mut self, topic: &MirroredTopic, now: Instant) {
         while let Some((_, mut batch)) = self.waiting.pop_first() {
-            let allowed = self.forwarder.check_state(&self.partition, topic, &batch.records);
-            if let Err(error) = allowed.and_then(|()| self.check_order(&batch.ticket)) {
+            if let Err(error) = self.forwarder.check_state(&self.partition, topic, &batch.records) {
                 self.finish(batch.ticket, Err(error));
                 continue;
             }
             if now < self.retry_at || !self.may_pipeline(&batch.ticket) {
                 return self.wait(batch);
             }
-            if batch.ticket.earlier_batches.guards_first_batch()
-                && batch.ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer))
-                && let Err(error) = self.partition.check_first_batch(&batch.plan)
-            {
+            if let Err(error) = self.check_order_for_source(&batch) {
                 self.finish(batch.ticket, Err(error));
                 continue;
             }
@@ -204,17 +200,33 @@ impl PartitionQueue {
     }
 
     /// A producer that the source may not know has one batch in flight: if that failed, the source would accept the next.
+    /// A batch that follows a failure waits too, because the one in flight may be the retry.
     fn may_pipeline(&self, ticket: &Ticket) -> bool {
         let mut in_flight = self.sent.iter().filter_map(|(batch, _)| batch.ticket.sequence);
         self.sent.len() < SENT_MAX
             && self.connection.as_ref().is_none_or(|(route, _)| !route.is_retired())
             && ticket.sequence.is_none_or(|next| {
-                self.producers.is_known_at_source(next.producer)
+                (self.producers.is_known_at_source(next.producer) && !self.follows_failure(ticket))
                     || in_flight.all(|it| it.producer != next.producer)
             })
     }
 
-    /// Fails a batch that a log would accept in place of an earlier one, which the producer has yet to send again.
+    /// Fails a batch that may leave a gap. The source would accept it if it has expired the producer, even one that the local log knows.
+    fn check_order_for_source(
+        &self,
+        QueuedBatch { ticket, plan, .. }: &QueuedBatch,
+    ) -> Result<(), AppendError> {
+        let precedes =
+            |it: &Ticket| it.sequence.map(|sequence| sequence.next(it.record_count)) == ticket.sequence;
+        if self.follows_failure(ticket) && !self.written.iter().any(|(batch, _)| precedes(&batch.ticket)) {
+            return Err(ErrorCode::OutOfOrderSequenceNumber.into());
+        }
+        let is_guarded = ticket.earlier_batches.guards_first_batch()
+            && ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer));
+        if is_guarded { self.partition.check_first_batch(plan) } else { Ok(()) }
+    }
+
+    /// Fails a batch that the local log would accept in place of an earlier one, which the producer has yet to send again.
     fn check_order(&self, ticket: &Ticket) -> Result<(), AppendError> {
         let overtakes = self.follows_failure(ticket)
             && ticket.sequence.is_some_and(|it| !self.partition.knows_producer(it.producer));
@@ -350,7 +362,7 @@ impl PartitionQueue {
             _ => error,
         });
         match (ticket.sequence, &outcome) {
-            (Some(sequence), Ok(_)) => self.producers.on_acknowledged(sequence),
+            (Some(sequence), Ok(_)) => self.producers.on_acknowledged(sequence, ticket.record_count),
             (Some(sequence), Err(error)) if error.code.is_retriable() => {
                 self.producers.on_failed(sequence, ticket.queued_at, has_gap)
             }

@@ -26,7 +26,7 @@ use crate::schema::mirror::TopicState;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
-use crate::storage::{self, AppendBy, AppendInfo, Round, StorageError, SyncDone, SyncJob, WriteMode};
+use crate::storage::{self, AppendBy, AppendInfo, Log, Round, StorageError, SyncDone, SyncJob, WriteMode};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
 
 impl Partition {
@@ -131,7 +131,8 @@ impl Partition {
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
         let mode = if append.acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate };
         let write = |state: &mut State| {
-            if guards_first_batch && !self.admit_first_batch(state, &plan)? {
+            let rejects_gap = |log: &mut Log| log.knows_producer(plan.header().producer_id());
+            if guards_first_batch && !self.admit_first_batch(state, &plan, rejects_gap)? {
                 return Ok(None);
             }
             state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now).map(Some)
@@ -148,20 +149,27 @@ impl Partition {
     pub fn check_first_batch(&self, plan: &AppendPlan) -> Result<(), AppendError> {
         let mut state = self.lock.lock_for_produce()?;
         state.leadership_in(None)?;
-        match self.reading(|| self.admit_first_batch(&mut state, plan)) {
+        // The source may have expired a producer that this log knows, and would then accept a gap.
+        let has_no_gap = |log: &mut Log| log.has_earlier_batches(plan.header());
+        match self.reading(|| self.admit_first_batch(&mut state, plan, has_no_gap)) {
             Ok(true) => Ok(()),
             Ok(false) => Err(earlier_batch_may_be_in_flight()),
             Err(fault) => Err(self.refused(&mut state, fault.into())),
         }
     }
 
-    /// False if the batch could overtake one that its producer has sent to an earlier leader.
-    fn admit_first_batch(&self, state: &mut State, plan: &AppendPlan) -> Result<bool, StorageError> {
+    /// False if the batch could overtake one that its producer has sent to an earlier leader. `is_safe` tells whether the log rules that out.
+    fn admit_first_batch(
+        &self,
+        state: &mut State,
+        plan: &AppendPlan,
+        is_safe: impl FnOnce(&mut Log) -> Result<bool, StorageError>,
+    ) -> Result<bool, StorageError> {
         let header = plan.header();
         let producer = (header.producer_id(), header.producer_epoch());
         Ok(!state.first_batches.is_guarded()
             || !header.has_producer_id()
-            || state.log().knows_producer(header.producer_id())?
+            || is_safe(state.log())?
             || state.first_batches.admit(producer, header.base_sequence(), self.shared.now()))
     }
 

@@ -19,9 +19,10 @@ use crate::storage::log_ops::{
     ReadOutcome, Retention, SegmentCheck, TimestampFound, TimestampLookup, TxnIndexJob, TxnIndexMade,
     Verifier, WaitsFor, aborted, compaction, completeness, lookup, moving, read,
 };
-use crate::storage::producer_state::{ProducerEntry, VerificationGuard};
+use crate::storage::producer_state::{ProducerEntry, VerificationGuard, is_later_sequence};
 use crate::storage::segment::AbortedTxn;
 use crate::types::{LeaderEpoch, Ms, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition};
+use crate::wire::batch::BatchHeader;
 
 impl Log {
     pub(crate) fn verifier(&mut self) -> Verifier<'_> {
@@ -234,12 +235,18 @@ impl Log {
         Ok(self.producers.producer(id).is_some())
     }
 
+    /// True if the log remembers the batch's producer, and has all that it sent before the batch.
+    pub(crate) fn has_earlier_batches(&mut self, header: BatchHeader<'_>) -> Result<bool, StorageError> {
+        self.ready()?;
+        Ok(self.producers.producer(header.producer_id()).is_some_and(|entry| {
+            entry.epoch == header.producer_epoch()
+                && !is_later_sequence(header.base_sequence(), entry.last_sequence().wrapping_add(1))
+        }))
+    }
+
     /// True if the batch is one of the last that its producer has appended.
     #[cfg(feature = "schema-registry")]
-    pub(crate) fn is_duplicate(
-        &mut self,
-        header: crate::wire::batch::BatchHeader<'_>,
-    ) -> Result<bool, StorageError> {
+    pub(crate) fn is_duplicate(&mut self, header: BatchHeader<'_>) -> Result<bool, StorageError> {
         self.ready()?;
         Ok(self.producers.producer(header.producer_id()).is_some_and(|it| it.duplicate_of(header).is_some()))
     }
