@@ -330,6 +330,32 @@ fn a_batch_is_not_forwarded_past_a_failed_one_even_if_the_copy_knows_the_produce
 }
 
 #[test]
+fn a_failed_batch_that_the_copy_has_does_not_block_the_next() {
+    while_forwarding(|mut rig| async move {
+        let id = rig.send(batch(0)).await;
+        rig.expect(batch(0)).await.send(Ok(0)).unwrap();
+        assert_eq!(rig.outcome(id).await, Err(ErrorCode::RequestTimedOut));
+        rig.copy(0);
+        let id = rig.send(batch(1)).await;
+        rig.accept(1, id).await;
+    });
+}
+
+#[test]
+fn a_retry_does_not_wait_for_the_copy_of_a_later_batch() {
+    while_forwarding(|mut rig| async move {
+        let id = rig.send(batch(0)).await;
+        rig.accept(0, id).await;
+        // With acks=0 it has no response that would delay the retry's.
+        rig.producer.send(9, &produce("m", 0, batch(1))).await.unwrap();
+        rig.expect(batch(1)).await.send(Ok(1)).unwrap();
+        let id = rig.send(batch(0)).await;
+        rig.expect(batch(0)).await.send(Ok(0)).unwrap();
+        assert_eq!(rig.outcome(id).await, Ok(0));
+    });
+}
+
+#[test]
 fn a_queue_stops_waiting_for_a_batch_that_is_not_retried() {
     while_forwarding(|mut rig| async move {
         rig.change(TopicAction::Promote { timeout_ms: 60_000 }, Some(TopicState::Draining)).await;

@@ -37,6 +37,7 @@ pub(super) struct PartitionQueue {
     /// By [`Ticket::number`], so that a batch which returns for another attempt regains its place.
     waiting: BTreeMap<u64, QueuedBatch>,
     sent: VecDeque<(QueuedBatch, oneshot::Receiver<SourceResult>)>,
+    /// By offset. If a retry waited for later batches, they would push it out of the five that a log recognizes as duplicates.
     written: VecDeque<(QueuedBatch, Appended)>,
     /// The connection that carries all of `sent`. After a failure it is `None`, and nothing is sent until `sent` is empty.
     connection: Option<(Arc<Route>, Sender)>,
@@ -218,7 +219,10 @@ impl PartitionQueue {
     ) -> Result<(), AppendError> {
         let precedes =
             |it: &Ticket| it.sequence.map(|sequence| sequence.next(it.record_count)) == ticket.sequence;
-        if self.follows_failure(ticket) && !self.written.iter().any(|(batch, _)| precedes(&batch.ticket)) {
+        if self.follows_failure(ticket)
+            && !self.written.iter().any(|(batch, _)| precedes(&batch.ticket))
+            && !self.partition.has_earlier_batches(plan)?
+        {
             return Err(ErrorCode::OutOfOrderSequenceNumber.into());
         }
         let is_guarded = ticket.earlier_batches.guards_first_batch()
@@ -258,7 +262,8 @@ impl PartitionQueue {
                 if WriteBug::MirrorAcksBeforeCopy.is_planted() {
                     return self.finish(batch.ticket, Ok((appended, ProduceWaitSlot::default())));
                 }
-                self.written.push_back((batch, appended));
+                let position = self.written.partition_point(|(_, at)| at.last_offset <= last_offset);
+                self.written.insert(position, (batch, appended));
             }
             SourceResult::NotSent => self.wait(batch),
             SourceResult::Unknown(why) => self.retry_if_idempotent(batch, &why),

@@ -158,6 +158,15 @@ impl Partition {
         }
     }
 
+    /// True if the log has all that the batch's producer sent before it.
+    #[doc(hidden)]
+    pub fn has_earlier_batches(&self, plan: &AppendPlan) -> Result<bool, AppendError> {
+        let mut state = self.lock.lock_for_produce()?;
+        state.leadership_in(None)?;
+        let result = self.reading(|| state.log().has_earlier_batches(plan.header()));
+        result.map_err(|fault| self.refused(&mut state, fault.into()))
+    }
+
     /// False if the batch could overtake one that its producer has sent to an earlier leader. `is_safe` tells whether the log rules that out.
     fn admit_first_batch(
         &self,
