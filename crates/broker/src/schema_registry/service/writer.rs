@@ -14,16 +14,11 @@ use super::{SCHEMAS_TOPIC, SchemaRegistry};
 use crate::env::Tasks;
 use crate::replica::{Acks, Append, Partition, ProduceWaitSlot, Verification};
 use crate::schema::messages::schema_registry::{SchemaLogRequest, SchemaLogResponse};
-use crate::schema_registry::state::{
-    CommandResult, RegistryError, RegistryState, SchemaRecord, decide, quota_bytes,
-};
+use crate::schema_registry::state::{CommandResult, RegistryError, RegistryState, decide, pack, quota_bytes};
 use crate::storage::validate::AppendOrigin;
-use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, WriteBug};
-use crate::wire::records::BatchBuilder;
+use crate::types::{ErrorCode, LeaderEpoch, Offset, WriteBug};
 
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most that a record takes besides its key and value.
-const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Part or all of the command may commit.
 const UNKNOWN_OUTCOME: WriteError = WriteError::Log(ErrorCode::RequestTimedOut);
 
@@ -175,24 +170,4 @@ impl SchemaRegistry {
 fn interrupted(cause: &str) -> WriteError {
     let message = format!("Failed to append to {SCHEMAS_TOPIC}-0: {cause}. The change may still take effect");
     WriteError::Command(RegistryError::new(RegistryError::STORE, message))
-}
-
-/// Uses as few batches as possible, because a batch commits as a whole.
-fn pack(records: &[SchemaRecord], now: Ms, bytes_max: usize) -> Result<Vec<Vec<u8>>, RegistryError> {
-    let (mut batches, mut batch) = (Vec::new(), BatchBuilder::new(0));
-    for SchemaRecord { key, value } in records {
-        let bytes = key.len() + value.as_ref().map_or(0, Vec::len) + RECORD_OVERHEAD_BYTES;
-        if batch.count() > 0 && batch.bytes() + bytes > bytes_max {
-            batches.push(std::mem::replace(&mut batch, BatchBuilder::new(0)).finish());
-        }
-        let bytes = batch.append(now, Some(key), value.as_deref()).bytes();
-        if bytes > bytes_max {
-            let message = format!(
-                "Schema is too large: it takes {bytes} bytes, and topic {SCHEMAS_TOPIC} has max.message.bytes={bytes_max}"
-            );
-            return Err(RegistryError::new(RegistryError::TOO_LARGE, message));
-        }
-    }
-    batches.extend((batch.count() > 0).then(|| batch.finish()));
-    Ok(batches)
 }

@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use super::batches::atomic_groups;
 use super::fixture_test::*;
 use super::*;
 
@@ -57,21 +58,12 @@ fn append_foreign(registry: &mut TestRegistry, (kind, [name, number, schema, enc
         11 | 12 => (version_key, Value::Null),
         _ => {
             if let Some(earlier) = registry.log.iter().rev().nth(4 * number + schema) {
-                registry.append(SchemaRecord { key: earlier.key.clone(), value: None }).unwrap();
+                registry.append(SchemaRecord::new(earlier.key.clone(), None)).unwrap();
             }
             return;
         }
     };
-    let key = match encoding {
-        0 => redpanda_key(&key, registry.log.len()),
-        1 => key.replace(r#""magic":1"#, r#""magic":0"#),
-        2 => {
-            let (key_type, rest) = key[1..key.len() - 1].split_once(',').unwrap();
-            format!("{{{rest},{key_type}}}")
-        }
-        _ => key,
-    };
-    registry.foreign(&key, value).unwrap();
+    registry.foreign(&registry.encoded(&key, encoding), value).unwrap();
 }
 
 fn command((kind, [name, number, choice, _]): Step) -> Command {
@@ -110,11 +102,17 @@ proptest! {
         registry.configure("", json!({"compatibility": "NONE"})).unwrap();
         let mut meanings = BTreeMap::new();
         for (index, step) in commands.into_iter().enumerate() {
-            let Ok((mut records, _)) = decide(&registry.state, &command(step), &registry, 0) else { continue };
-            if step.1[3] == 0 {
-                records.truncate(index % (records.len() + 1));
+            let Ok((records, _)) = decide(&registry.state, &command(step), &registry, 0) else { continue };
+            let mut groups: Vec<_> = atomic_groups(&records).collect();
+            let is_interrupted = step.1[3] == 0;
+            if is_interrupted {
+                groups.truncate(index % (groups.len() + 1));
             }
-            records.into_iter().for_each(|it| registry.append(it).unwrap());
+            groups.concat().into_iter().for_each(|it| registry.append(it).unwrap());
+            // The next command would complete a partial deletion, and so hide the difference.
+            if is_interrupted && !groups.is_empty() {
+                prop_assert_eq!(view(&registry.compacted(&|_| true, true)), view(&registry.state));
+            }
             for it in all_versions(&registry.state) {
                 prop_assert_eq!(*meanings.entry((it.context().to_owned(), it.id)).or_insert(it.schema.guid), it.schema.guid);
                 prop_assert!(registry.state.resolve_references(&it.subject, &it.schema.references).is_ok());

@@ -13,7 +13,7 @@ use super::settings::{ALIAS_SETTER_FIELD, LEVEL_FIELD, Mode, checked_update};
 use super::subject::{check_scope, qualify, split_subject};
 use super::writer::{RecordWriter, SchemaRecord};
 
-/// `state` must have replayed the whole log. The result holds once all records are committed, in order and in any number of batches.
+/// `state` must have replayed the whole log. The result holds once all records are committed, in the batches of [`super::pack`].
 pub(crate) fn decide(
     state: &RegistryState,
     command: &Command,

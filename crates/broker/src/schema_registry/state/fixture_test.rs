@@ -35,10 +35,20 @@ impl TestRegistry {
 
     /// Appends another registry's record. Null is a tombstone.
     pub(super) fn foreign(&mut self, key: &str, value: Value) -> Result<(), String> {
-        self.append(SchemaRecord {
-            key: key.into(),
-            value: (!value.is_null()).then(|| value.to_string().into()),
-        })
+        self.append(SchemaRecord::new(key.into(), (!value.is_null()).then(|| value.to_string().into())))
+    }
+
+    /// The key of the next record in Redpanda's encoding (0), Confluent's old one (1), Karapace's (2) or the current one.
+    pub(super) fn encoded(&self, key: &str, encoding: usize) -> String {
+        match encoding {
+            0 => redpanda_key(key, self.log.len()),
+            1 => key.replace(r#""magic":1"#, r#""magic":0"#),
+            2 => {
+                let (key_type, rest) = key[1..key.len() - 1].split_once(',').unwrap();
+                format!("{{{rest},{key_type}}}")
+            }
+            _ => key.to_owned(),
+        }
     }
 
     pub(super) fn run(&mut self, command: Command) -> Result<Value, i32> {

@@ -1,8 +1,9 @@
 //! The registry's pure core: the records of `_schemas`, the state that their replay builds, and the decisions that produce them.
 //!
-//! The state depends only on the last record of each key, so compaction does not change it. Every prefix of a command's records leaves
+//! The state depends only on the last record of each key, so compaction does not change it. Every prefix of a command's batches leaves
 //! a valid state. `docs/architecture/schema-records.md` gives the rules.
 
+mod batches;
 mod bounded_json;
 mod candidate;
 mod command;
@@ -26,6 +27,8 @@ mod version;
 mod writer;
 
 #[cfg(test)]
+mod batches_test;
+#[cfg(test)]
 mod compaction_test;
 #[cfg(test)]
 mod decide_test;
@@ -36,6 +39,7 @@ mod replay_test;
 #[cfg(test)]
 mod takeover_test;
 
+pub(crate) use batches::pack;
 pub(crate) use bounded_json::BoundedJson;
 pub(crate) use command::*;
 pub(crate) use compatibility::test_compatibility;

@@ -73,7 +73,7 @@ fn a_new_subject_shares_the_id_of_a_schema_that_was_stored_with_sorted_keys() {
 fn an_empty_value_is_a_deletion() {
     let mut registry = TestRegistry::default();
     registry.foreign(&schema_key("s", 1, 1), with_id("a", 1)).unwrap();
-    registry.append(SchemaRecord { key: schema_key("s", 1, 1).into(), value: Some(Vec::new()) }).unwrap();
+    registry.append(SchemaRecord::new(schema_key("s", 1, 1).into(), Some(Vec::new()))).unwrap();
     assert_eq!(registry.register("s", avro("b")), Ok((2, 1)));
 }
 

@@ -1,4 +1,4 @@
-//! Collects a command's records, in an order in which every prefix is safe.
+//! Collects a command's records, in an order in which every prefix of their batches is safe.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +18,14 @@ pub(crate) struct SchemaRecord {
     pub(crate) key: Vec<u8>,
     /// `None` is a tombstone.
     pub(crate) value: Option<Vec<u8>>,
+    /// The log must not end between the previous record and this one.
+    pub(super) commits_with_previous: bool,
+}
+
+impl SchemaRecord {
+    pub(super) fn new(key: Vec<u8>, value: Option<Vec<u8>>) -> SchemaRecord {
+        SchemaRecord { key, value, commits_with_previous: false }
+    }
 }
 
 pub(super) struct RecordWriter<'a> {
@@ -32,7 +40,7 @@ impl<'a> RecordWriter<'a> {
     }
 
     pub(super) fn put(&mut self, key: &Key, value: String) {
-        self.records.push(SchemaRecord { key: key.encode(), value: Some(value.into_bytes()) });
+        self.records.push(SchemaRecord::new(key.encode(), Some(value.into_bytes())));
     }
 
     pub(super) fn put_version(&mut self, version: &SchemaVersion) {
@@ -40,19 +48,28 @@ impl<'a> RecordWriter<'a> {
         self.put(&Key::of(version), encode_version(version));
     }
 
-    /// Writes a tombstone for each encoding of the key. The oldest goes first, so that a partial write uncovers no older value.
+    /// Writes a tombstone for each encoding of the key. Redpanda uses one encoding per write, so they may not fit in one batch.
+    ///
+    /// The few tombstones that change the state go last and commit together. Alone, that of the last record would uncover an older value.
+    /// That of the highest encoding, or of Karapace's, would hide the other records only until compaction removes it.
     pub(super) fn remove(&mut self, key: &Key) {
         let Some(records) = self.state.records.get(key).filter(|_| self.removed.insert(key.clone())) else {
             return;
         };
-        let mut encodings: Vec<_> = records.iter().map(|it| &it.encoding).collect();
-        encodings.sort_unstable();
-        for encoding in encodings {
+        let encodings = records.iter().map(|it| &it.encoding);
+        let (last, highest) = (records.last().map(|it| &it.encoding), encodings.clone().max());
+        let (decisive, superseded): (Vec<_>, Vec<_>) =
+            encodings.partition(|&it| it.is_karapaces() || [last, highest].contains(&Some(it)));
+        for (index, encoding) in superseded.iter().chain(&decisive).enumerate() {
             let key = match encoding {
                 KeyEncoding::Other { bytes, .. } => bytes.to_vec(),
                 KeyEncoding::Current => key.encode(),
             };
-            self.records.push(SchemaRecord { key, value: None });
+            self.records.push(SchemaRecord {
+                key,
+                value: None,
+                commits_with_previous: index > superseded.len(),
+            });
         }
     }
 
