@@ -738,11 +738,7 @@ impl<V: RecordVisitor> Walk<V> {
                     self.one(&record)?;
                     inflate.consume(bytes);
                 }
-                Some(bytes) if bytes > WHOLE_RECORD_BYTES_MAX => {
-                    let mut record = StreamedRecord::next(inflate)?;
-                    let has_key = self.visitor.visit_streamed(&mut record)?.has_key;
-                    self.check(record.offset_delta, record.timestamp_delta, has_key)?;
-                }
+                Some(bytes) if bytes > WHOLE_RECORD_BYTES_MAX => self.large_record(inflate, bytes)?,
                 _ => {
                     if !inflate.more()? {
                         let error = match inflate.available() {
@@ -760,6 +756,24 @@ impl<V: RecordVisitor> Walk<V> {
             0 => Ok(()),
             left => Err(RecordError::BytesAfterLast(left).into()),
         }
+    }
+
+    /// Checks the next record, which claims to take `bytes`, piece by piece.
+    fn large_record(&mut self, inflate: &mut Inflate<'_, '_>, bytes: usize) -> Result<(), ValidateError> {
+        let end = inflate.produced() - inflate.available().len() + bytes;
+        let fields = StreamedRecord::next(inflate).and_then(|mut record| {
+            let has_key = self.visitor.visit_streamed(&mut record)?.has_key;
+            Ok((record.offset_delta, record.timestamp_delta, has_key))
+        });
+        // A wrong length can make any field look malformed, so truncation is reported first, as in an uncompressed batch.
+        while matches!(fields, Err(StreamError::Record(_))) && inflate.produced() < end {
+            inflate.consume(inflate.available().len());
+            if !inflate.more()? {
+                return Err(RecordError::Truncated.into());
+            }
+        }
+        let (offset_delta, timestamp_delta, has_key) = fields?;
+        self.check(offset_delta, timestamp_delta, has_key)
     }
 
     /// Checks the next record, and notes what is wrong with it.

@@ -334,6 +334,26 @@ fn streamed(walk: &mut Walk, payload: &[u8]) -> Result<(), ValidateError> {
     })
 }
 
+#[test]
+fn a_large_malformed_record_gets_the_same_error_with_every_codec() {
+    let mut payload = Vec::new();
+    put_record(&mut payload, 0, 0, None, Some(b"intact"), [].into_iter());
+    // The length takes three bytes. The attributes and the two deltas take one each.
+    let key_length_at = payload.len() + 6;
+    put_record(&mut payload, 0, 1, None, Some(&vec![7; 500_000]), [].into_iter());
+    payload[key_length_at] = 13;
+    for (missing, expected) in [(0, RecordError::NegativeLength(-7)), (1, RecordError::Truncated)] {
+        for codec in (0..5).map(|number| Codec::from_number(number).unwrap()) {
+            let mut batch = compressed(codec)[..HEADER_BYTES].to_vec();
+            compress::compress(Compression::new(codec), &payload[..payload.len() - missing], &mut batch)
+                .unwrap();
+            let result =
+                validate(&forged(batch, |_| {}), &ValidateConfig::default(), AppendOrigin::Client, NOW);
+            assert_eq!(result, Err(expected.into()), "{codec:?}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
