@@ -18,7 +18,7 @@ pub(crate) struct SchemaRecord {
     pub(crate) key: Vec<u8>,
     /// `None` is a tombstone.
     pub(crate) value: Option<Vec<u8>>,
-    /// The log must not end between the previous record and this one.
+    /// Tells [`super::pack`] to keep this record in the batch of the previous one.
     pub(super) commits_with_previous: bool,
 }
 
@@ -50,8 +50,8 @@ impl<'a> RecordWriter<'a> {
 
     /// Writes a tombstone for each encoding of the key. Redpanda uses one encoding per write, so they may not fit in one batch.
     ///
-    /// The few tombstones that change the state go last and commit together. Alone, that of the last record would uncover an older value.
-    /// That of the highest encoding, or of Karapace's, would hide the other records only until compaction removes it.
+    /// The few tombstones that change the state go last and commit together. Alone, the last record's tombstone would uncover an older value.
+    /// A tombstone for the encoding that sorts highest, or for Karapace's, would hide the other records only until compaction removes it.
     pub(super) fn remove(&mut self, key: &Key) {
         let Some(records) = self.state.records.get(key).filter(|_| self.removed.insert(key.clone())) else {
             return;
