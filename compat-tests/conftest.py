@@ -1,13 +1,13 @@
 """Fixtures: brokers (one for each file where a test can share it), names that never repeat, Java tools in one JVM."""
-import itertools
 import os
+import random
 import sys
 
 import pytest
 
 sys.path.insert(0, os.path.dirname(__file__))
 
-from rig import parallel, places  # noqa: E402
+from rig import parallel, places, seeds  # noqa: E402
 from rig.admin import admin_at, create_coordinator_topics, create_topics  # noqa: E402
 from rig.broker import OPEN, Broker, against, share_ports  # noqa: E402
 from rig.cluster import Cluster  # noqa: E402
@@ -28,6 +28,27 @@ def pytest_configure(config):
     if worker := getattr(config, "workerinput", None):
         share_ports(int(worker["workerid"].removeprefix("gw")), worker["workercount"])
         config.pluginmanager.register(parallel.Worker(config))
+
+
+def pytest_report_header():
+    return [f"seed: OTTLA_TEST_SEED={seeds.RUN_SEED}"] if seeds.RUN_SEED else []
+
+
+def seed_of(item):
+    # The node id would not do: it changes with the root directory and with pytest-xdist's groups.
+    return seeds.from_label(f"{item.path.name}::{item.name}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    """Seeds the global generator, from which the rig and the Python clients pick nodes and partitions."""
+    random.seed(seed_of(item))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item):
+    """Seeds it again, because only the first test of a file sets up the shared fixtures."""
+    random.seed(seed_of(item))
 
 
 def pytest_collection_modifyitems(items):
@@ -116,14 +137,17 @@ def book(request, tmp_path, ends):
     return Runbook(request.node.originalname.removeprefix("test_").replace("_", "-"), tmp_path, ends)
 
 
-_count = itertools.count(1)
+@pytest.fixture
+def rng(request):
+    """A generator that depends only on the test and on the seed of the run."""
+    return random.Random(seed_of(request.node))
 
 
 @pytest.fixture
 def name(request):
-    """A name for a topic or a group that no other test uses."""
+    """A name for a topic or a group that no other test uses. It is reproducible, because a group's name selects its coordinator."""
     base = "".join(c if c.isalnum() else "-" for c in request.node.name)[:60].strip("-")
-    return f"{base}-{os.getpid()}-{next(_count)}"
+    return f"{base}-{seed_of(request.node):010}"
 
 
 @pytest.fixture

@@ -1,6 +1,5 @@
 """Half a gigabyte through the broker, alone and in a group, and across kill -9: every byte looked at."""
 import os
-import random
 import struct
 import threading
 import time
@@ -9,6 +8,7 @@ import zlib
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from rig import seeds
 from rig.admin import answered, create_topics
 from rig.wait import until
 
@@ -18,7 +18,7 @@ PARTITIONS = 4
 SEGMENT = 32 << 20
 VALUE = 4096
 HEAD = struct.Struct(">QI")
-NOISE = random.Random(7).randbytes(1 << 20)
+NOISE = seeds.generator(7).randbytes(1 << 20)
 
 
 def value(n):

@@ -1,7 +1,6 @@
 """Three nodes, replication factor 3, min.insync.replicas 2: what clients see when nodes die, hang and are rolled."""
 import json
 import os
-import random
 import re
 import signal
 import time
@@ -257,10 +256,10 @@ def test_a_group_survives_its_coordinator(whole, name):
     coordinator.start()
 
 
-def test_a_node_comes_back_with_empty_directories(whole, name):
+def test_a_node_comes_back_with_empty_directories(whole, name, rng):
     """It has its vote again and every replica, and what it had promised nobody could be made to forget."""
     topic, load = under_load(whole, name)
-    node = faults.a_follower(whole, topic, random.Random(name))
+    node = faults.a_follower(whole, topic, rng)
     faults.wipe_and_start(whole, node)
     whole.until_in_sync(topic)
     load.goes_on()
@@ -288,7 +287,7 @@ def test_every_node_in_turn_comes_back_with_empty_directories(whole, name):
     assert sorted(consume(whole, topic, 300)) == sorted(sent)
 
 
-def test_records_that_rot_on_a_leader_are_fetched_again(whole, name):
+def test_records_that_rot_on_a_leader_are_fetched_again(whole, name, rng):
     """A consumer that finds a checksum wrong and asks again is given the records by another replica."""
     topic = make(whole, name)
     sent = [str(n) for n in range(500)]
@@ -298,7 +297,7 @@ def test_records_that_rot_on_a_leader_are_fetched_again(whole, name):
     leader = whole.until_led(topic)
     [log] = faults.logs_of(leader, topic)
     until("the leader has no tail in memory", lambda: segments.end_offset(log) == len(sent) and not segments.is_padded(log))
-    faults.change_value(log, random.Random(name).choice(sent[100:]))
+    faults.change_value(log, rng.choice(sent[100:]))
     consumer = Consumer({"bootstrap.servers": whole.bootstrap, "group.id": "reader", "check.crcs": True, "log_level": 0})
     consumer.assign([TopicPartition(topic, 0, 0)])
     got, refused, deadline = [], 0, time.monotonic() + 120

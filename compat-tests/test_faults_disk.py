@@ -1,5 +1,4 @@
 """Three nodes, and what befalls the disk of one of them: nothing is lost, nothing wrong is served, and nobody has to help."""
-import random
 import shutil
 import time
 
@@ -40,8 +39,8 @@ def whole(shared):
 
 
 @pytest.fixture
-def chance(name):
-    return random.Random(name)
+def chance(rng):
+    return rng
 
 
 def repaired(cluster, topic, load, node):

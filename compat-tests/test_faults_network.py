@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from rig import stalls, wire
+from rig import seeds, stalls, wire
 from rig.admin import answered
 from rig.broker import against
 from rig.cluster import Cluster
@@ -21,7 +21,7 @@ NOT_LEADER = {5, 6}  # LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER
 
 @pytest.fixture(scope="module")
 def shared(request):
-    network = Network()
+    network = Network(seed=seeds.derive(0))
     with network.clients():
         cluster = Cluster("wires", network=network)
         cluster.start()

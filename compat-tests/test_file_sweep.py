@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from rig import places, wire
+from rig import places, seeds, wire
 from rig.admin import create_topics
 from rig.broker import READY
 from rig.cluster import Cluster
@@ -282,7 +282,7 @@ def test_a_node_recovers_or_names_the_file(ends, nodes):
     if pattern := os.environ.get("OTTLA_COMPAT_FILES"):
         names = [name for name in combinations if re.search(pattern, name)]
     else:
-        seeded = random.Random(os.environ.get("OTTLA_COMPAT_FILES_SEED", "1"))
+        seeded = random.Random(os.environ.get("OTTLA_COMPAT_FILES_SEED", str(seeds.derive(1))))
         names = [*filter(ALWAYS.search, combinations), *seeded.sample(sorted(combinations), DRAWN[nodes])]
     failures = []
     for name in names:

@@ -11,7 +11,7 @@ import threading
 import pytest
 import zstandard
 
-from rig import stalls, wire
+from rig import seeds, stalls, wire
 from rig.admin import create_topics
 from rig.wait import until
 
@@ -259,7 +259,7 @@ def mutated(random_, frames):
 
 @pytest.mark.exclusive("the honest client has a deadline")
 def test_ten_thousand_mutated_requests(victim):
-    seed = 20_240_607
+    seed = seeds.derive(20_240_607)
     frames = [wire.produce(1, "target", wire.values_batch([b"v" * 20] * 5)), wire.fetch(1, "target", 0, max_wait_ms=1), wire.metadata(1, ["target"]),
               wire.list_offsets(1, "target"), wire.api_versions(1), wire.header(10, 0, 1) + wire.string("g"),
               wire.header(11, 2, 1) + wire.string("g") + struct.pack(">ii", 6000, 100) + wire.string("") + wire.string("consumer")

@@ -1,9 +1,9 @@
 """Replicas that move between the log directories of a broker while they are written to (KIP-113), as Kafka's tools have them moved."""
 import json
-import random
 
 import pytest
 
+from rig import seeds
 from rig.admin import create_topics
 from rig.cluster import Cluster
 from rig.load import Load, check, fill
@@ -68,7 +68,7 @@ def test_a_replica_moves_under_load(one, tools, name, tmp_path):
 def test_nothing_is_lost_when_the_broker_dies_while_replicas_move(one, tools, name, tmp_path):
     create_topics(one, name)
     fill(one, name, [bytes(100_000)] * 50)
-    load, [node], chance = Load(one, name), one.nodes, random.Random(1)
+    load, [node], chance = Load(one, name), one.nodes, seeds.generator(1)
     for _ in range(5):
         load.goes_on()
         [source] = [path for path, replica in lies_in(tools, one, name).items() if not replica["isFuture"]]

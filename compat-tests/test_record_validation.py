@@ -1,6 +1,5 @@
 """Topics that check records against the schema registry, with librdkafka and with hand-written requests."""
 import json
-import random
 import struct
 import uuid
 
@@ -74,10 +73,10 @@ def evidence(node, topic):
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
-def test_an_idempotent_producer_loses_only_its_invalid_records(node, codec):
+def test_an_idempotent_producer_loses_only_its_invalid_records(node, codec, rng):
     for topic, config, truncated in ((f"ids-{codec}", IDS, 0), (f"payloads-{codec}", PAYLOADS, INVALID)):
         schema_id = order_topic(node, topic, config)
-        small, large = order(schema_id, b"x" * 500), order(schema_id, random.randbytes(250_000) + bytes(250_000))
+        small, large = order(schema_id, b"x" * 500), order(schema_id, rng.randbytes(250_000) + bytes(250_000))
         values = (small, None, b"text" * 100, large, large[:-1], framed(UNKNOWN_ID, large[5:]), small)
         errors = deliver(node, topic, *values, compression_type=codec, enable_idempotence=True, retry_backoff_ms=1)
         assert errors == [0, 0, INVALID, 0, truncated, INVALID, 0]

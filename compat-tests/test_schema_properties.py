@@ -12,6 +12,7 @@ import pytest
 from confluent_kafka import KafkaError
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
+from rig import seeds
 from rig.admin import create_topics
 from rig.broker import Broker
 from rig.logins import Login
@@ -25,7 +26,8 @@ from rig.schema_registry import Registry, enable_registry, schema_request
 
 pytestmark = pytest.mark.ottla_only("it has no schema registry")
 
-SEED, SCALE = (int(os.environ.get(f"OTTLA_COMPAT_SCHEMAS_{it}", 1)) for it in ("SEED", "SCALE"))
+SEED = int(os.environ.get("OTTLA_COMPAT_SCHEMAS_SEED", seeds.derive(1)))
+SCALE = int(os.environ.get("OTTLA_COMPAT_SCHEMAS_SCALE", 1))
 every_format = pytest.mark.parametrize("kind", [AvroCase, ProtobufCase, JsonCase], ids=lambda it: it.type)
 
 

@@ -2,7 +2,6 @@
 import concurrent.futures
 import os
 import pathlib
-import random
 import struct
 import subprocess
 import sys
@@ -10,7 +9,7 @@ import sys
 import pytest
 
 import soak
-from rig import faults, switch, wire
+from rig import faults, seeds, switch, wire
 from rig.broker import free_port
 from rig.process import DIES_WITH_US
 
@@ -21,7 +20,7 @@ def soak_of(nodes, setting, usual):
     # For clients and for controllers. Each soak looks for free ports itself, and two could find the same.
     count = 2 * nodes
     first = free_port(count)
-    return subprocess.run([*DIES_WITH_US, sys.executable, program, "--minutes", minutes, "--kills", kills, "--seed", "1", "--nodes", str(nodes)],
+    return subprocess.run([*DIES_WITH_US, sys.executable, program, "--minutes", minutes, "--kills", kills, "--seed", str(seeds.derive(1)), "--nodes", str(nodes)],
                           env={**os.environ, "OTTLA_COMPAT_PORTS": f"{first}-{first + count - 1}"}, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, timeout=1800)
 
@@ -66,7 +65,7 @@ def test_a_flipped_bit_is_covered_by_the_checksum_of_its_batch(tmp_path):
     original = b"".join(struct.pack(">q", 3 * n) + batch[8:] for n in range(6))
     for seed in range(20):
         (tmp_path / "0.log").write_bytes(original)
-        segment, offset, corrupted = faults.flip_bit(tmp_path, random.Random(seed))
+        segment, offset, corrupted = faults.flip_bit(tmp_path, seeds.generator(seed))
         [at] = [at for at, (old, new) in enumerate(zip(original, segment.read_bytes(), strict=True)) if old != new]
         assert (at // len(batch) * 3, at % len(batch) >= faults.CHECKSUMMED_FROM) == (offset, True)
         assert corrupted in segment.read_bytes() and corrupted not in original

@@ -13,6 +13,7 @@ import time
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from rig import seeds
 from rig.admin import create_topics
 from rig.broker import Broker
 from rig.cluster import Cluster
@@ -269,7 +270,7 @@ def befall(work, short, long):
 
 
 def at_work(broker, replicas, instances, short, long, protocol="classic"):
-    seed = int(os.environ.get("OTTLA_COMPAT_STREAMS_SEED", "1"))
+    seed = int(os.environ.get("OTTLA_COMPAT_STREAMS_SEED", seeds.derive(1)))
     keep = True
     try:
         broker.start()

@@ -3,7 +3,6 @@
 `cargo dev test --all` also runs this file against the release build, whose optimisations and lack of assertions no other test covers.
 """
 import contextlib
-import random
 import struct
 import threading
 import time
@@ -13,6 +12,7 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from rig import seeds
 from rig.admin import create_topics, log_ends
 from rig.broker import free_port
 from rig.cluster import Cluster
@@ -25,7 +25,7 @@ TIMEOUT_SECONDS = 300
 # A key holds the index of the workload and the number of the record.
 KEY = struct.Struct(">BI")
 # Hexadecimal digits compress by about half.
-NOISE = random.Random(1).randbytes(1 << 20).hex().encode()
+NOISE = seeds.generator(1).randbytes(1 << 20).hex().encode()
 
 
 class Workload(NamedTuple):

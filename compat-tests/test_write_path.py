@@ -1,6 +1,5 @@
 """The in-memory tail and direct writes of large appends: on each file system, after kill -9 or a power loss, and on a full disk."""
 import contextlib
-import random
 import shutil
 import struct
 import subprocess
@@ -8,7 +7,7 @@ import subprocess
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from rig import faults, places, segments, wire
+from rig import faults, places, seeds, segments, wire
 from rig.broker import Broker
 from rig.disk import Disk, run
 from rig.load import records
@@ -74,7 +73,7 @@ class Writer:
 
     def __init__(self, node, kind):
         self.node, self.has_tail, self.log = node, kind in WITH_TAIL, node.data / f"{TOPIC}-0"
-        self.acked, self.rejected, self.random = {}, set(), random.Random(1)
+        self.acked, self.rejected, self.random = {}, set(), seeds.generator(1)
 
     def try_write(self, size, acks=-1):
         value = self.random.randbytes(size)

@@ -29,6 +29,8 @@ OPEN = []
 _port_lock = threading.Lock()
 _ports_given = set()
 _port_share = (0, 1)
+# The global generator is seeded for each test, so concurrent runs would draw the same ports from it.
+_port_random = random.SystemRandom()
 
 
 def share_ports(index: int, count: int) -> None:
@@ -65,7 +67,7 @@ def free_port(count: int = 1) -> int:
         own = ports()
         firsts = range(own.start, own.stop - count + 1)
         # Random ports keep independent runs on one machine apart. A configured range may be too small to fragment.
-        for first in firsts if "OTTLA_COMPAT_PORTS" in os.environ else random.sample(firsts, min(len(firsts), 1000)):
+        for first in firsts if "OTTLA_COMPAT_PORTS" in os.environ else _port_random.sample(firsts, min(len(firsts), 1000)):
             row = range(first, first + count)
             if _ports_given.isdisjoint(row) and all(map(_is_free, row)):
                 _ports_given.update(row)
