@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import crc32c
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, OFFSET_FETCH, FIND_COORDINATOR, API_VERSIONS, CREATE_TOPICS = 0, 1, 2, 3, 9, 10, 18, 19
+STREAMS_GROUP_HEARTBEAT = 88
 NO_ERROR, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS, INVALID_RECORD = 0, 3, 36, 87
 
 
@@ -179,6 +180,37 @@ def list_offsets_answer(body):
     length = struct.unpack_from(">h", body, 8)[0]
     _, _, error, _, offset = struct.unpack_from(">iihqq", body, 10 + length)
     return error, offset
+
+
+def compact_string(text):
+    raw = text.encode()
+    return unsigned(len(raw) + 1) + raw
+
+
+def streams_heartbeat(correlation, group, epoch, source, changelog):
+    """StreamsGroupHeartbeat v0 of a group's only member. Epoch 0 joins with one subtopology, which reads `source` and has one state store."""
+    null, empty, one, no_tags = b"\0", b"\1", b"\2", b"\0"
+    # The instance id and the rack id follow the epochs.
+    start = header(STREAMS_GROUP_HEARTBEAT, 0, correlation) + no_tags + compact_string(group) + compact_string("member") + struct.pack(">ii", epoch, 0) + 2 * null
+    # The endpoint, the client tags, two lists of task offsets and the shutdown flag.
+    end = b"\xff" + 3 * null + b"\0" + no_tags
+    if epoch:
+        # The rebalance timeout, the topology, three lists of tasks and the process id are unchanged.
+        return start + struct.pack(">ib", -1, -1) + 4 * null + end
+    store = compact_string(changelog) + struct.pack(">ih", 0, 0) + empty + no_tags
+    subtopology = compact_string("0") + one + compact_string(source) + empty + one + store + 3 * empty + no_tags
+    topology = struct.pack(">bi", 1, 0) + one + subtopology + no_tags
+    return start + struct.pack(">i", 60_000) + topology + 3 * empty + compact_string("process") + end
+
+
+def streams_heartbeat_response(body):
+    """Returns the error code and the member epoch. The epoch is None if there is an error."""
+    # The correlation id, the header's tags and the throttle time come first.
+    [error] = struct.unpack_from(">h", body, 9)
+    if error:
+        return error, None
+    member = compact_string("member")
+    return error, struct.unpack_from(">i", body, body.index(member, 11) + len(member))[0]
 
 
 def framed(body):
