@@ -12,7 +12,7 @@
 //! Dropping it stops the nodes and deletes their data. See [`testing`] for settings and restarts. The other modules are the parts of
 //! the server.
 //!
-//! This crate owns the binary, the command line, the simulator and the public API. The server is in the crates `ottla-*`, which are
+//! This crate owns the binary, the command line and the public API. The server and the simulator are in the crates `ottla-*`, which are
 //! internal and know nothing of this one. A module here has the same path in one of them, where its design is described.
 //!
 //! # The map
@@ -48,21 +48,15 @@ pub use facade::{
     share_partition, storage, telemetry, types, wire,
 };
 use ottla_admin::admin;
-#[cfg(test)]
-use ottla_broker::mirror;
-#[cfg(all(test, feature = "schema-registry"))]
-use ottla_broker::schema_registry;
 #[cfg(feature = "schema-registry")]
 use ottla_formats::schema_format;
 #[cfg(all(feature = "schema-registry", fuzzing))]
 pub use ottla_formats::schema_format::fuzz as schema_fuzz;
-#[cfg(test)]
-use ottla_log::tiered;
+#[cfg(feature = "sim")]
+pub use ottla_sim::sim;
 
 pub mod node;
 
 pub mod cli;
-#[cfg(any(test, feature = "sim"))]
-pub mod sim;
 
 pub mod testing;

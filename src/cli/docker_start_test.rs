@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::test_props::props as environment;
 use crate::env::disk::replace_file;
-use crate::sim::disk::SimDisk;
+use ottla_core::sim::disk::SimDisk;
 
 #[test]
 fn a_container_is_what_its_environment_says() {

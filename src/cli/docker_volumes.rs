@@ -231,7 +231,7 @@ fn first_volume<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::disk::SimDisk;
+    use ottla_core::sim::disk::SimDisk;
 
     #[test]
     fn a_directory_with_data_is_chosen_even_without_meta_properties() {

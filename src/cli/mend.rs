@@ -319,11 +319,11 @@ mod tests {
     use crate::metadata::test_image::image_of;
     use crate::quorum::METADATA_LOG_DIR;
     use crate::schema::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
-    use crate::sim::disk::SimDisk;
     use crate::storage::checkpoint::{LOG_START, RECOVERY_POINT, read_partition_metadata};
     use crate::storage::test_log::make_log;
     use crate::types::uuid_to_base64;
     use crate::wire::records::BatchBuilder;
+    use ottla_core::sim::disk::SimDisk;
 
     /// Of a node of Apache Kafka, which has the topic `alpha`.
     const METADATA_LOG: &[u8] = include_bytes!("../../tests/fixtures/metadata-log/segment.log");

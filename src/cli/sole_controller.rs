@@ -109,7 +109,7 @@ mod tests {
     use crate::cli::{Environment, read_config};
     use crate::env::disk::replace_file;
     use crate::quorum::{METADATA_LOG_DIR, stored_image};
-    use crate::sim::disk::SimDisk;
+    use ottla_core::sim::disk::SimDisk;
 
     /// Of a node of Apache Kafka, which has the topic `alpha`.
     const METADATA_LOG: &[u8] = include_bytes!("../../tests/fixtures/metadata-log/segment.log");

@@ -23,6 +23,7 @@ use std::fmt;
 
 use self::layout::Layout;
 use self::node_thread::NodeThread;
+use crate::cli::start::StartArgs;
 use crate::env::{Env, open_files};
 use crate::types::NodeId;
 
@@ -57,11 +58,22 @@ impl Cluster {
     /// Also if a setting is invalid, or is one that the cluster assigns: IDs, roles, listeners, voters and directories.
     #[track_caller]
     pub fn start_with(nodes: u8, settings: &[(&str, &str)]) -> Cluster {
+        Cluster::start_on(nodes, settings, &mut |_, _| Env::os())
+    }
+
+    /// For ottla's own tests: `adapt` may change the arguments of each node's first start, and returns its environment.
+    #[doc(hidden)]
+    #[track_caller]
+    pub fn start_on(
+        nodes: u8,
+        settings: &[(&str, &str)],
+        adapt: &mut dyn FnMut(NodeId, &mut StartArgs) -> Env,
+    ) -> Cluster {
         open_files::allow_all();
         let layout = or_panic(Layout::new(nodes, settings));
         let mut cluster = Cluster { running: BTreeMap::new(), layout };
         for id in cluster.layout.node_ids() {
-            or_panic(cluster.spawn(id));
+            or_panic(cluster.spawn(id, adapt));
         }
         or_panic(cluster.wait_until_ready());
         cluster
@@ -94,18 +106,24 @@ impl Cluster {
     /// If the node does not exist, is already running, or does not start.
     #[track_caller]
     pub fn start_node(&mut self, id: i32) {
-        or_panic(self.spawn(id));
+        or_panic(self.spawn(id, &mut |_, _| Env::os()));
         let controllers = self.layout.controller_ids();
         if 2 * self.running.range(controllers.clone()).count() > controllers.count() {
             or_panic(self.wait_until_ready());
         }
     }
 
-    fn spawn(&mut self, id: NodeId) -> Result<(), String> {
+    fn spawn(
+        &mut self,
+        id: NodeId,
+        adapt: &mut dyn FnMut(NodeId, &mut StartArgs) -> Env,
+    ) -> Result<(), String> {
         if self.running.contains_key(&id) {
             return Err(format!("node {id} is already running"));
         }
-        self.running.insert(id, NodeThread::spawn(id, self.layout.start_args(id)?, Env::os())?);
+        let mut args = self.layout.start_args(id)?;
+        let env = adapt(id, &mut args);
+        self.running.insert(id, NodeThread::spawn(id, args, env)?);
         Ok(())
     }
 
@@ -138,7 +156,3 @@ fn or_panic<T>(result: Result<T, String>) -> T {
 #[cfg(test)]
 #[path = "cluster_test.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "hung_disk_test.rs"]
-mod hung_disk_tests;

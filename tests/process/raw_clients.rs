@@ -242,7 +242,7 @@ fn a_response_is_not_lost_to_what_follows_its_request() {
 }
 
 #[test]
-#[ignore = "needs IPv6; `cargo dev test` runs this test where the machine has it"]
+#[ignore = "needs IPv6; `cargo dev test --full` runs this test where the machine has it"]
 fn a_node_that_advertises_localhost_listens_on_both_loopback_addresses() {
     let node = Node::start(&[]);
     for host in ["127.0.0.1", "::1"] {

@@ -64,7 +64,7 @@ fn kind(side: Side) -> &'static str {
 }
 
 #[test]
-#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test --full` sets it and runs this test"]
 fn javas_classes_write_the_same_bytes() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     for (key, side, version, layout) in every_layout() {
@@ -95,7 +95,7 @@ fn javas_classes_write_the_same_bytes() {
 /// What an older version lacks is at its default when it is written in the newest, so defaults must be
 /// Kafka's.
 #[test]
-#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test --full` sets it and runs this test"]
 fn fields_that_a_version_lacks_have_javas_defaults() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     let mut ask =
@@ -174,7 +174,7 @@ fn record(name: &str) -> &'static Record {
 /// What stands around a record in the log: frames, types and versions, as Kafka's coordinators and
 /// controllers read and write them.
 #[test]
-#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test` sets it and runs this test"]
+#[ignore = "needs OTTLA_JAVA_MESSAGES_CP; `cargo dev test --full` sets it and runs this test"]
 fn javas_serdes_read_what_stands_in_the_logs() {
     let (mut input, mut what, mut expected) = (String::new(), Vec::new(), Vec::new());
     for (&api_key, record) in MetadataRecord::TYPES.iter().zip(RECORDS) {

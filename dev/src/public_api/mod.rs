@@ -79,7 +79,10 @@ fn api_of(workspace: &Path, cache: &Path) -> Fallible<Value> {
     let mut crates = vec!["ottla".to_owned()];
     if workspace.join("crates").exists() {
         for entry in fs::read_dir(workspace.join("crates"))? {
-            crates.push(format!("ottla_{}", entry?.file_name().display()));
+            let entry = entry?;
+            if entry.path().join("src/lib.rs").exists() {
+                crates.push(format!("ottla_{}", entry.file_name().display()));
+            }
         }
     }
     let output = |name: &String| target().join("doc").join(name);

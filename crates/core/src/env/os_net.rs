@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test]
-    #[ignore = "needs IPv6; `cargo dev test` runs this test where the machine has it"]
+    #[ignore = "needs IPv6; `cargo dev test --full` runs this test where the machine has it"]
     async fn who_listens_on_every_address_takes_ipv4_whatever_the_system_has_for_a_default() {
         let socket = TcpSocket::new_v6().unwrap();
         set_ipv6_v6only(&socket, true).unwrap();
