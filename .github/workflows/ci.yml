@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * *"
   workflow_call:
     inputs:
       all:
@@ -15,13 +17,13 @@ permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     # The tests install Debian packages, create network namespaces and mount loop devices.
     container:
       image: rust:1.95-bookworm
@@ -36,9 +38,10 @@ jobs:
         with:
           init-shell: none
       - uses: Swatinem/rust-cache@v2
-      - if: ${{ !inputs.all }}
+      - if: ${{ !inputs.all && github.event_name != 'schedule' }}
         run: .ci/run && cargo dev check-release
-        env:
-          CARGO_INCREMENTAL: "0"
+      # Only this run and --all draw seeds, so a rare counterexample cannot fail an unrelated commit.
+      - if: ${{ github.event_name == 'schedule' }}
+        run: cargo dev test --full --new-seeds
       - if: ${{ inputs.all }}
         run: apt-get update && apt-get install -y valgrind && cargo dev test --all

@@ -53,9 +53,9 @@ def missing(what):
     if what == "prometheus" and not (PROMETHEUS / "promtool").exists():
         return "Debian's Prometheus is not installed"
     if what == "minio" and not MINIO.exists():
-        return "MinIO is not installed (`cargo dev test` installs it from conda-forge if micromamba is on the PATH)"
+        return "MinIO is not installed (`cargo dev test --full` installs it from conda-forge if micromamba is on the PATH)"
     if what == "azurite" and not (shutil.which("node") and AZURITE.exists()):
-        return "Azurite is not installed (`cargo dev test` installs it with npm)"
+        return "Azurite is not installed (`cargo dev test --full` installs it with npm)"
     if what == "browser" and not shutil.which("chromium"):
         return "Chromium is not installed (apt-get install chromium)"
     if what == "go" and not GO_CLIENT.exists():

@@ -3,21 +3,16 @@
 //! One install is from a Git repository and one from the output of `cargo package`. Each binary must serve kcat, and its
 //! idle memory is reported. Both come from the working tree, so uncommitted changes count and the tree need not be a Git clone.
 
-use std::error::Error;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use crate::install::command;
-use crate::process::{cargo, found, giving_way, quietly, root, source_files, target};
+use crate::process::{cargo, copy_sources, giving_way, quietly, root, target};
 use crate::tally::Outcome;
+use crate::trial_node::{self, Fallible, TrialNode};
 
-type Fallible<T> = Result<T, Box<dyn Error>>;
-
-/// Scripts wait for this line, so it never changes.
-const READY_LINE: &str = "Transitioning from RECOVERY to RUNNING";
 /// Only a node that hangs takes this long to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -50,20 +45,13 @@ impl Source {
         };
         let installed =
             |scratch: &Path| self.install(&root(), scratch, &target().join("check-install"), is_release);
-        (name, check_binary(installed))
+        (name, check_binary(is_release, installed))
     }
 
     /// Installs the package in `tree` below `scratch` and returns the binary.
     fn install(self, tree: &Path, scratch: &Path, target_dir: &Path, is_release: bool) -> Fallible<PathBuf> {
         let copy = scratch.join("source");
-        for file in source_files(tree)? {
-            let (from, to) = (tree.join(&file), copy.join(&file));
-            fs::create_dir_all(to.parent().unwrap_or(&copy))?;
-            match fs::read_link(&from) {
-                Ok(link) => std::os::unix::fs::symlink(link, to)?,
-                Err(_) => fs::copy(from, to).map(drop)?,
-            }
-        }
+        copy_sources(tree, &copy)?;
         // Cargo would reuse an earlier build: the files of a package have a fixed time, and it does not check those of a Git checkout.
         let profile = if is_release { "release" } else { "dev" };
         let mut clean = cargo(&["clean", "--workspace", "--profile", profile, "--manifest-path"]);
@@ -91,7 +79,7 @@ impl Source {
 /// Returns true if every chosen install works.
 pub(crate) fn run(args: &Args) -> bool {
     if let Some(binary) = &args.binary {
-        return check_binary(|_| Ok(binary.clone())).report(&binary.to_string_lossy());
+        return check_binary(false, |_| Ok(binary.clone())).report(&binary.to_string_lossy());
     }
     let sources = if args.sources.is_empty() { &Source::ALL[..] } else { &args.sources };
     let checked = sources.iter().map(|source| source.check(args.release));
@@ -126,71 +114,24 @@ fn committed(source: &Path) -> Fallible<String> {
 }
 
 /// Gets a binary from `install`, which may use an empty directory outside the checkout, and checks it.
-fn check_binary(install: impl FnOnce(&Path) -> Fallible<PathBuf>) -> Outcome {
-    if let Some(missing) = ["git", "kcat"].iter().find(|program| !found(program)) {
-        return Outcome::Skipped(format!("{missing} is not installed"));
-    }
-    let scratch = std::env::temp_dir().join(format!("ottla-check-install-{}", std::process::id()));
-    if let Err(e) = fs::create_dir(&scratch) {
-        return Outcome::Failed(format!("{}: {e}", scratch.display()));
-    }
-    let checked = install(&scratch).and_then(|binary| serve_kcat(&binary, &scratch));
-    let _ = fs::remove_dir_all(&scratch);
-    checked.map_err(|e| e.to_string()).into()
+fn check_binary(must_be_optimised: bool, install: impl FnOnce(&Path) -> Fallible<PathBuf>) -> Outcome {
+    trial_node::in_scratch("check-install", &["git", "kcat"], |scratch| {
+        serve_kcat(&install(scratch)?, scratch, must_be_optimised)
+    })
 }
 
-/// A node that is killed when it is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Starts a node and returns it with its address.
-fn start(binary: &Path, scratch: &Path) -> Fallible<(Node, String)> {
-    // Below the ephemeral ports and those of the compatibility tests, which run at the same time. The controller needs the next port.
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let port = (9_592..9_999).find(|port| is_free(*port) && is_free(port + 1)).ok_or("no free port")?;
-    let address = format!("127.0.0.1:{port}");
-    let log_path = scratch.join("node.log");
-    let log = fs::File::create(&log_path)?;
-    let mut start = command(binary, &["start", "--port", &port.to_string(), "--data-dir"]);
-    start
-        .arg(scratch.join("data"))
-        .args(["--override", &format!("advertised.listeners=PLAINTEXT://{address}")]);
-    start.args(["--log", "info"]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    let mut node = Node(start.spawn()?);
-    let deadline = Instant::now() + START_TIMEOUT;
-    loop {
-        let has_failed = node.0.try_wait()?.is_some() || Instant::now() > deadline;
-        match fs::read_to_string(&log_path)? {
-            log if has_failed => return Err(format!("the node did not become ready\n{log}").into()),
-            log if log.contains(READY_LINE) => return Ok((node, address)),
-            _ => std::thread::sleep(Duration::from_millis(20)),
-        }
-    }
-}
-
-fn serve_kcat(binary: &Path, scratch: &Path) -> Fallible<()> {
-    let (node, address) = start(binary, scratch)?;
-    let (records, input) = ("first\nsecond\n", scratch.join("records"));
-    fs::write(&input, records)?;
-    let kcat = |args: &[&str]| {
-        quietly(command("kcat", &[&["-b", &address, "-m", "60", "-t", "installed"], args].concat()))
-    };
-    kcat(&["-P", "-l", &input.to_string_lossy()])?;
-    let consumed = kcat(&["-C", "-e", "-q"])?;
-    if consumed != records {
-        return Err(format!("kcat produced {records:?} and consumed {consumed:?}").into());
+fn serve_kcat(binary: &Path, scratch: &Path, must_be_optimised: bool) -> Fallible<()> {
+    let node = TrialNode::start(command(binary, &["start"]), scratch, START_TIMEOUT)?;
+    node.serve_kcat()?;
+    match (node.is_optimised()?, must_be_optimised) {
+        (false, true) => return Err("the banner reports an unoptimised build".into()),
+        (is_optimised, _) => println!("the binary is {}optimised", if is_optimised { "" } else { "not " }),
     }
     if !cfg!(target_os = "linux") {
         println!("{}: idle memory is measured only on Linux", binary.display());
         return Ok(());
     }
-    let status = fs::read_to_string(format!("/proc/{}/status", node.0.id()))?;
+    let status = fs::read_to_string(format!("/proc/{}/status", node.id()))?;
     let kib = |field: &str| {
         let value = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
         value.ok_or_else(|| format!("no {field} in the node's status"))

@@ -1,6 +1,6 @@
 //! `cargo dev fix`: what a machine can mend.
 
-use crate::process::{TEST_BUILD, cargo, passes};
+use crate::process::{Profile, cargo, passes};
 use crate::regen;
 
 /// Options of `cargo dev fix`.
@@ -10,7 +10,7 @@ pub(crate) struct Args {}
 /// Lints first, then format what they left, then what is derived.
 pub(crate) fn run(_: &Args) -> bool {
     let lints = ["clippy", "--fix", "--allow-dirty", "--allow-staged", "--all-targets"];
-    passes(cargo(&[&lints[..], &TEST_BUILD].concat()))
+    passes(cargo(&[&lints[..], &Profile::TestRelease.options()].concat()))
         && passes(cargo(&["fmt", "--all"]))
         && regen::run(&regen::Args { filter: None })
 }

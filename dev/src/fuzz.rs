@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use crate::install::command;
-use crate::process::{giving_way, passes, quietly, root, target, test_build};
+use crate::process::{Profile, giving_way, passes, quietly, root, target};
 use crate::tally::{Outcome, Tally};
 use crate::tools::Build;
 
@@ -130,7 +130,7 @@ fn work_dir() -> PathBuf {
 /// Builds targets with coverage, and with the tests' dependencies, to run for so many seconds each. -> where they are
 fn build(targets: &[String], seconds: u32) -> Result<PathBuf, String> {
     let level = if seconds >= OPTIMISED_FROM_SECONDS { "1" } else { "0" };
-    let mut build = test_build("build", &[]);
+    let mut build = Profile::TestRelease.cargo("build", &[]);
     build.args(targets.iter().flat_map(|name| ["--bin", name]));
     build.env("RUSTC_WORKSPACE_WRAPPER", root().join("fuzz/rustc"));
     for name in ["core", "formats", "log", "control", "coordinator"] {
@@ -139,7 +139,7 @@ fn build(targets: &[String], seconds: u32) -> Result<PathBuf, String> {
     if !passes(build) {
         return Err("the fuzz targets do not build".to_owned());
     }
-    Ok(target().join("test-release"))
+    Ok(Profile::TestRelease.output())
 }
 
 fn one(program: &Path, name: &str, seconds: u32) -> Ended {

@@ -29,6 +29,13 @@ pub fn python() -> PathBuf {
     compat().join("venv/bin/python")
 }
 
+/// The interpreter that has only the packages of the smoke tests.
+pub(crate) fn smoke_python() -> PathBuf {
+    compat().join("smoke-venv/bin/python")
+}
+
+const SMOKE_REQUIREMENTS: &str = "compat-tests/requirements-smoke.txt";
+
 /// Installs one thing, or says why not.
 type Step = fn() -> Result<(), String>;
 
@@ -57,14 +64,24 @@ pub(crate) fn all() -> Vec<Missing> {
             need(&["busybox", "bash-static"], &["busybox-static", "bash-static", "ca-certificates"])
         }),
     ];
+    run_steps(&steps)
+}
+
+/// Installs what the smoke tests need. Returns what is missing.
+pub(crate) fn smoke() -> Vec<Missing> {
+    let clients = || python_environment("smoke-venv", &[SMOKE_REQUIREMENTS]);
+    run_steps(&[("Python clients", clients), ("kcat", kcat)])
+}
+
+fn run_steps(steps: &[(&'static str, Step)]) -> Vec<Missing> {
     println!("--- installing what real clients need, under {}", compat().display());
     let mut missing = Vec::new();
     let _ = std::fs::create_dir_all(compat());
     // The steps mostly wait for different registries, so they run concurrently.
-    let running = steps.map(|(what, step)| (what, step, std::thread::spawn(step)));
-    let finished =
-        running.map(|(what, step, thread)| (what, step, thread.join().expect("it does not panic")));
-    for (what, step, result) in finished {
+    let running: Vec<_> = steps.iter().map(|(_, step)| std::thread::spawn(*step)).collect();
+    let results: Vec<_> =
+        running.into_iter().map(|thread| thread.join().expect("it does not panic")).collect();
+    for (&(what, step), result) in steps.iter().zip(results) {
         // What comes from afar may fail to come now and then.
         match result.or_else(|_| step()) {
             Ok(()) => println!("{what}: installed"),
@@ -127,22 +144,24 @@ pub fn need(programs: &[&str], packages: &[&str]) -> Result<(), String> {
 }
 
 pub fn venv() -> Result<(), String> {
-    python_environment("venv", "compat-tests/requirements.txt")
+    python_environment("venv", &["compat-tests/requirements.txt", SMOKE_REQUIREMENTS])
 }
 
-/// Creates the virtual environment `name` with the packages of a requirements file, unless it is up to date.
-pub(crate) fn python_environment(name: &str, requirements: &str) -> Result<(), String> {
+/// Creates the virtual environment `name` with the packages of the requirements files, unless it is up to date.
+pub(crate) fn python_environment(name: &str, requirements: &[&str]) -> Result<(), String> {
     need(&["python3"], &["python3", "python3-venv"])?;
     let dir = compat().join(name);
     let python = dir.join("bin/python");
-    once(name, &[requirements.into()], &python, || {
+    let inputs: Vec<PathBuf> = requirements.iter().map(PathBuf::from).collect();
+    once(name, &inputs, &python, || {
         let make = || quietly(command("python3", &["-m", "venv", "--clear", &dir.to_string_lossy()]));
         if make().is_err() {
             system_packages(&["python3-venv"])?; // Debian keeps a part of the standard library apart.
             make()?;
         }
-        let pip = ["-m", "pip", "install", "-q", "--disable-pip-version-check", "-r", requirements];
-        quietly(command(&python, &pip)).map(|_| ())
+        let mut pip = command(&python, &["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
+        pip.args(requirements.iter().flat_map(|file| ["-r", file]));
+        quietly(pip).map(|_| ())
     })
 }
 

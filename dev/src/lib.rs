@@ -7,6 +7,7 @@
 
 mod bench_recovery;
 mod check_install;
+mod check_readme;
 mod conda;
 mod fix;
 mod fuzz;
@@ -23,7 +24,9 @@ mod release_checks;
 mod soak;
 mod tally;
 mod test;
+pub mod tiers;
 mod tools;
+mod trial_node;
 mod verify;
 
 use std::process::ExitCode;
@@ -52,12 +55,14 @@ enum Command {
     Lint(lint::Args),
     /// Installs ottla from Git and from its package, outside the checkout, and checks that it serves kcat
     CheckInstall(check_install::Args),
+    /// Runs and times the two commands of the README in a clean copy of the checkout
+    CheckReadme(check_readme::Args),
     /// Runs actionlint, cargo-deny and cargo-semver-checks, and installs them if needed
     CheckRelease(release_checks::Args),
     /// Builds a static Linux tarball and a Debian package in target/dist
     #[cfg(target_os = "linux")]
     Dist(tools::Args),
-    /// Everything that CI checks: tests with real clients, the simulator and the linters
+    /// Runs the quick tests; --full and --all add more
     Test(test::Args),
     /// A real node on simulated clock, disk and network: power loss, kills, full disks, from one seed
     Sim(tools::Args),
@@ -80,6 +85,7 @@ pub fn main() -> ExitCode {
         Command::Regen(args) => regen::run(&args),
         Command::Lint(args) => lint::run(&args),
         Command::CheckInstall(args) => check_install::run(&args),
+        Command::CheckReadme(args) => check_readme::run(&args),
         Command::CheckRelease(args) => release_checks::run(&args),
         #[cfg(target_os = "linux")]
         Command::Dist(args) => tools::exec(Build::Test, "dist", &args),

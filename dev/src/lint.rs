@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::install;
 use crate::phases::Phases;
-use crate::process::{TEST_BUILD, cargo, giving_way, quietly, root, source_files};
+use crate::process::{Profile, cargo, giving_way, quietly, root, source_files};
 use crate::tally::Outcome;
 
 const EXEMPT_LIST: &str = ".ci/lint-exempt.txt";
@@ -71,7 +71,7 @@ pub(crate) fn run_all() -> bool {
     run(&Args { linters: Vec::new() })
 }
 
-/// Runs the linters for `cargo dev test`. Each Rust release adds lints, so another release does not fail the tests.
+/// Runs the linters for `cargo dev test --full`. Each Rust release adds lints, so another release does not fail the tests.
 pub(crate) fn check() -> Vec<(&'static str, Outcome)> {
     let wanted = env!("CARGO_PKG_RUST_VERSION");
     let is_pinned = quietly(cargo(&["--version"])).is_ok_and(|v| v.starts_with(&format!("cargo {wanted}.")));
@@ -102,7 +102,7 @@ fn install_python_linters() -> Result<(), String> {
     // Tests call this from several threads.
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _installing = INSTALLING.lock();
-    install::python_environment("lint-venv", ".ci/lint-requirements.txt")
+    install::python_environment("lint-venv", &[".ci/lint-requirements.txt"])
 }
 
 fn python_linter(name: &str) -> Command {
@@ -182,7 +182,7 @@ fn rustfmt(tree: &Tree) -> Result<Vec<String>, String> {
 fn clippy(tree: &Tree) -> Result<Vec<String>, String> {
     let mut clippy = cargo(&["clippy", "--all-targets"]);
     // The tests' profile has the build scripts and macros compiled already.
-    clippy.args(TEST_BUILD);
+    clippy.args(Profile::TestRelease.options());
     // A denied lint in an exempt file must not stop the build.
     clippy.args(["--message-format=json", "--", "--cap-lints=warn"]);
     let progress = if tree.shows_progress { Stdio::inherit() } else { Stdio::piped() };
@@ -284,20 +284,20 @@ mod tests {
         }
 
         #[test]
-        #[ignore = "needs the linters; `cargo dev test` installs them and runs this test"]
+        #[ignore = "needs the linters; `cargo dev test --full` installs them and runs this test"]
         fn findings_in_exempt_files_pass() {
             assert_eq!(failing(&[]), [""; 0]);
         }
 
         #[test]
-        #[ignore = "needs the linters; `cargo dev test` installs them and runs this test"]
+        #[ignore = "needs the linters; `cargo dev test --full` installs them and runs this test"]
         fn findings_in_new_files_fail() {
             let failed = failing(&[("src/new.rs", BAD_RUST), ("new.py", BAD_PYTHON)]);
             assert_eq!(failed, ["rustfmt", "ruff", "mypy", "clippy"]);
         }
 
         #[test]
-        #[ignore = "needs the linters; `cargo dev test` installs them and runs this test"]
+        #[ignore = "needs the linters; `cargo dev test --full` installs them and runs this test"]
         fn new_tests_are_linted_but_need_no_type_annotations() {
             let only_a_warning =
                 "#[test]\nfn t() {\n    assert!(std::env::args().collect::<Vec<_>>().len() > 0);\n}\n";

@@ -51,6 +51,19 @@ pub(crate) fn source_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Copies the [`source_files`] of `tree` to `copy`. That is a clone with the uncommitted changes, and needs no Git.
+pub(crate) fn copy_sources(tree: &Path, copy: &Path) -> std::io::Result<()> {
+    for file in source_files(tree)? {
+        let (from, to) = (tree.join(&file), copy.join(&file));
+        std::fs::create_dir_all(to.parent().unwrap_or(copy))?;
+        match std::fs::read_link(&from) {
+            Ok(link) => std::os::unix::fs::symlink(link, to)?,
+            Err(_) => std::fs::copy(from, to).map(drop)?,
+        }
+    }
+    Ok(())
+}
+
 fn shown(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let words: Vec<String> = words.map(|w| w.to_string_lossy().into_owned()).collect();
@@ -121,33 +134,51 @@ pub(crate) fn build_release() -> bool {
     passes(cargo(&["build", "--release"]))
 }
 
-/// The settings of every build for tests. With other packages or features, Cargo would compile the dependencies again.
-pub(crate) const TEST_BUILD: [&str; 4] = ["--profile", "test-release", "--workspace", "--all-features"];
-
-/// A Cargo command for the given targets, with [`TEST_BUILD`].
-pub(crate) fn test_build(command: &str, targets: &[&str]) -> Command {
-    let mut build = cargo(&[&[command], &TEST_BUILD[..], targets].concat());
-    build.env("RUSTC_WORKSPACE_WRAPPER", root().join("dev/rustc"));
-    build
+/// The Cargo profile of a build for tests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Profile {
+    /// Unoptimised. The README's first command builds it.
+    Dev,
+    /// The server's crates are optimised, and keep their assertions.
+    TestRelease,
 }
 
-/// The unit and integration tests of every crate.
-pub(crate) fn rust_tests() -> Command {
-    test_build("test", &["--tests"])
-}
+impl Profile {
+    /// Cargo's options for every build for tests. With other packages or features, Cargo would compile the dependencies again.
+    pub(crate) fn options(self) -> [&'static str; 4] {
+        let name = match self {
+            Profile::Dev => "dev",
+            Profile::TestRelease => "test-release",
+        };
+        ["--profile", name, "--workspace", "--all-features"]
+    }
 
-pub(crate) fn doc_tests() -> Command {
-    test_build("test", &["--doc"])
-}
+    /// A Cargo command for the given targets.
+    pub(crate) fn cargo(self, command: &str, targets: &[&str]) -> Command {
+        let mut build = cargo(&[&[command], &self.options()[..], targets].concat());
+        // The wrapper is a part of each crate's fingerprint, so with it Cargo would not reuse the README's build.
+        if self == Profile::TestRelease {
+            build.env("RUSTC_WORKSPACE_WRAPPER", root().join("dev/rustc"));
+        }
+        build
+    }
 
-/// Builds the binary that the compatibility tests use.
-pub(crate) fn build_for_tests() -> bool {
-    passes(test_build("build", &["--bin", "ottla"]))
-}
+    /// The unit and integration tests of every crate.
+    pub(crate) fn rust_tests(self) -> Command {
+        self.cargo("test", &["--tests"])
+    }
 
-/// Returns the path of a program that [`test_build`] builds.
-pub(crate) fn built_for_tests(program: &str) -> PathBuf {
-    target().join("test-release").join(program)
+    pub(crate) fn doc_tests(self) -> Command {
+        self.cargo("test", &["--doc"])
+    }
+
+    /// The directory of the programs that this profile builds.
+    pub(crate) fn output(self) -> PathBuf {
+        target().join(match self {
+            Profile::Dev => "debug",
+            Profile::TestRelease => "test-release",
+        })
+    }
 }
 
 /// Runs quietly; what it said comes back when it fails.

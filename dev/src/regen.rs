@@ -1,6 +1,6 @@
 //! `cargo dev regen`: tests that hold an expected output or a generated table rewrite it.
 
-use crate::process::{passes, rust_tests};
+use crate::process::{Profile, passes};
 
 /// Options of `cargo dev regen`.
 #[derive(clap::Args)]
@@ -11,7 +11,7 @@ pub(crate) struct Args {
 
 /// Runs the tests with `UPDATE_EXPECT=1`; the difference is for `git diff` to show.
 pub(crate) fn run(args: &Args) -> bool {
-    let mut tests = rust_tests();
+    let mut tests = Profile::TestRelease.rust_tests();
     tests.args(&args.filter).args(["--", "--quiet"]).env("UPDATE_EXPECT", "1");
     passes(tests)
 }

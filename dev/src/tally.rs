@@ -41,6 +41,20 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
+    /// Prints and counts the outcomes of checks.
+    pub(crate) fn of(outcomes: impl IntoIterator<Item = (&'static str, Outcome)>) -> Tally {
+        let mut tally = Tally::default();
+        for (name, outcome) in outcomes {
+            outcome.report(name);
+            tally.record(name, outcome);
+        }
+        tally
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.passed + self.failed + self.skipped == 0
+    }
+
     /// Adds the outcome of one check.
     pub(crate) fn record(&mut self, name: &str, outcome: Outcome) {
         match outcome {

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::process::{built_for_tests, cargo, passes, target, test_build};
+use crate::process::{Profile, cargo, passes, target};
 
 const BINARY: &str = "dev-tools";
 
@@ -52,15 +52,17 @@ impl Build {
             build.args(["--features", "ottla-dev/tools", "--bin", "ottla", "--bin", BINARY]);
             return passes(build).then(|| target().join("release").join(BINARY));
         }
-        let mut build = test_build("build", &["--bin", BINARY]);
+        let mut build = Profile::TestRelease.cargo("build", &["--bin", BINARY]);
         match self {
-            Build::Simulator => build.args(["--config", "profile.test-release.package.ottla.opt-level=2"]),
+            Build::Simulator => {
+                build.args(["--config", "profile.test-release.package.ottla-sim.opt-level=2"])
+            }
             Build::InstructionCounts => {
                 build.args(["--config", "profile.test-release.package.ottla-dev.opt-level=2"])
             }
             Build::Test | Build::Release => &mut build,
         };
-        passes(build).then(|| built_for_tests(BINARY))
+        passes(build).then(|| Profile::TestRelease.output().join(BINARY))
     }
 }
 

@@ -1,7 +1,7 @@
 //! `cargo dev verify`: what must hold before a push. It writes nothing but build outputs.
 
 use crate::lint;
-use crate::process::{cargo, doc_tests, passes, rust_tests};
+use crate::process::{Profile, cargo, passes};
 
 /// Options of `cargo dev verify`.
 #[derive(clap::Args)]
@@ -11,5 +11,5 @@ pub(crate) struct Args {}
 pub(crate) fn run(_: &Args) -> bool {
     passes(cargo(&["test", "--package", "ottla-dev", "--test", "tidy"]))
         && lint::run_all()
-        && [rust_tests(), doc_tests()].into_iter().all(passes)
+        && [Profile::TestRelease.rust_tests(), Profile::TestRelease.doc_tests()].into_iter().all(passes)
 }

@@ -8,6 +8,8 @@
 
 #[path = "tidy/structure.rs"]
 mod structure;
+#[path = "tidy/tiers.rs"]
+mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs dpkg-deb; `cargo dev test` runs this test where it is installed"]
+    #[ignore = "needs dpkg-deb; `cargo dev test --full` runs this test where it is installed"]
     fn the_debian_package_has_what_its_unit_starts() {
         let dir = tempfile::tempdir().unwrap();
         let archive = debian_package(&executable(dir.path(), 1), "notices", dir.path()).unwrap();
