@@ -14,7 +14,7 @@ from rig.prometheus import enable_http, scraped
 from rig.schema_registry import Registry, avro_record, enable_registry
 from rig.wait import until
 
-pytestmark = pytest.mark.ottla_only(reason="Kafka has no schema registry")
+pytestmark = pytest.mark.ottla_only("Kafka has no schema registry")
 
 IDS = {"confluent.value.schema.validation": "true"}
 PAYLOADS = IDS | {"schema.validation.payload.enable": "true"}

@@ -11,7 +11,7 @@ from rig.load import fill, records
 from rig.wait import until
 from test_cli_resources import Cli
 
-pytestmark = pytest.mark.ottla_only(reason="Kafka has neither deletion protection nor a grace period")
+pytestmark = pytest.mark.ottla_only("Kafka has neither deletion protection nor a grace period")
 
 KEPT = {"deletion.grace.ms": "3600000"}
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="alice" password="secret" user_alice="secret";'
