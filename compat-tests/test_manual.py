@@ -5,7 +5,7 @@ An HTML comment on the line before a block changes how it is treated:
 - `<!-- output -->`: each line of the block must appear in the output of the block before it.
 - `<!-- not run: REASON -->`: the block cannot run here. Any other block must be shell or Python, and must succeed.
 
-The examples run with two substitutions: free ports replace 9092 to 9094, and the binary under test replaces `cargo run --release --`.
+The examples run with two substitutions: free ports replace 9092 to 9094, and the binary under test replaces `cargo run --all-features --`.
 A block that starts a server first stops the previous one, as the pages tell the reader to do.
 """
 
@@ -71,7 +71,7 @@ class Reader:
 
     def follow(self, example):
         code = re.sub(r"\b909([234])\b", lambda port: str(self.port + int(port[1]) - 2), example.code)
-        code = code.replace("cargo run --release --", "ottla")
+        code = code.replace("cargo run --all-features --", "ottla")
         if server := SERVER.match(code):
             output = self.start(shlex.split(code, comments=True), READY_LINES[server[1]])
         else:

@@ -89,7 +89,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
         results.insert((*name).to_owned(), ratios(measures, &rounds));
     }
     let results = Value::Object(results);
-    println!("\n{}", table(&rows(&results)?));
+    println!("\n{}", table(&rows(&results)?, ranges));
     if args.quick {
         println!("quick: nothing was published");
         return Ok(true);
@@ -139,12 +139,20 @@ fn ratios(measures: &[Measure], rounds: &[[Metrics; 3]]) -> Value {
     Value::Object(measures.iter().map(|measure| (measure.metric.to_owned(), of(measure.metric))).collect())
 }
 
-/// The lowest and highest of a non-empty list of positive numbers.
-fn range(values: &Value) -> Option<(f64, f64)> {
+/// A non-empty list of positive numbers, in ascending order.
+fn sorted(values: &Value) -> Option<Vec<f64>> {
     let values = values.as_array()?.iter().map(|value| value.as_f64().filter(|value| *value > 0.0));
     let mut values: Vec<f64> = values.collect::<Option<_>>()?;
     values.sort_by(f64::total_cmp);
-    Some((*values.first()?, *values.last()?))
+    (!values.is_empty()).then_some(values)
+}
+
+fn range(values: &Value) -> Option<(f64, f64)> {
+    sorted(values).map(|values| (values[0], values[values.len() - 1]))
+}
+
+fn median(values: &Value) -> Option<f64> {
+    sorted(values).map(|values| values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]))
 }
 
 fn show_range((low, high): (f64, f64), show: impl Fn(f64) -> String) -> String {
@@ -161,6 +169,8 @@ fn show_ratio(ratio: f64) -> String {
 struct Row {
     ratios: Group,
     kafka: Option<(f64, f64)>,
+    /// Of Kafka's values, then of each mode's ratios.
+    medians: [Option<f64>; 3],
 }
 
 fn rows(results: &Value) -> io::Result<Vec<Row>> {
@@ -176,23 +186,37 @@ fn rows(results: &Value) -> io::Result<Vec<Row>> {
             };
             let bars = [bar(MODES[0])?, bar(MODES[1])?];
             let ratios = Group { name: (*name).to_owned(), higher_is_better: *higher_is_better, bars };
-            rows.push(Row { ratios, kafka: range(&stored["kafka"]) });
+            let medians = ["kafka", MODES[0], MODES[1]].map(|column| median(&stored[column]));
+            rows.push(Row { ratios, kafka: range(&stored["kafka"]), medians });
         }
     }
     Ok(rows)
 }
 
-fn table(rows: &[Row]) -> String {
+/// The cells of the performance page.
+fn ranges(row: &Row) -> [String; 3] {
+    let [fsync, replicated] = row.ratios.bars.each_ref().map(|bar| bar.label.clone());
+    [row.kafka.map(|range| show_range(range, number)).unwrap_or_default(), fsync, replicated]
+}
+
+/// The cells of the README, which is read at a glance.
+fn medians(row: &Row) -> [String; 3] {
+    let [kafka, fsync, replicated] = row.medians;
+    let ratio = |ratio: f64| show_ratio(ratio) + "×";
+    [kafka.map(number), fsync.map(ratio), replicated.map(ratio)].map(Option::unwrap_or_default)
+}
+
+fn table(rows: &[Row], cells: fn(&Row) -> [String; 3]) -> String {
     let (heading, alignment) =
         if rows.iter().any(|row| row.kafka.is_some()) { (" Kafka |", "---:|") } else { ("", "") };
     let mut out = format!(
         "| Measure | Better |{heading} ottla, `fsync` (default) | ottla, `replicated` |\n|---|---|{alignment}---:|---:|\n"
     );
-    for Row { ratios: Group { name, higher_is_better, bars: [fsync, replicated] }, kafka } in rows {
-        let better = if *higher_is_better { "higher" } else { "lower" };
-        let kafka = kafka.map(|range| show_range(range, number)).unwrap_or_default();
+    for row in rows {
+        let (name, [kafka, fsync, replicated]) = (&row.ratios.name, cells(row));
+        let better = if row.ratios.higher_is_better { "higher" } else { "lower" };
         let kafka = if heading.is_empty() { kafka } else { format!(" {kafka} |") };
-        let _ = writeln!(out, "| {name} | {better} |{kafka} {} | {} |", fsync.label, replicated.label);
+        let _ = writeln!(out, "| {name} | {better} |{kafka} {fsync} | {replicated} |");
     }
     out
 }
@@ -211,10 +235,10 @@ fn generated() -> io::Result<[(&'static str, String); 3]> {
     let about =
         results["about"].as_str().ok_or_else(|| io::Error::other(format!("{RESULTS} has no \"about\"")))?;
     let rows = rows(&results)?;
-    let table = table(&rows);
+    let (summary, table) = (table(&rows, medians), table(&rows, ranges));
     let groups: Vec<Group> = rows.into_iter().map(|row| row.ratios).collect();
     Ok([
-        ("README.md", filled("README.md", &table)?),
+        ("README.md", filled("README.md", &summary)?),
         ("docs/performance.md", filled("docs/performance.md", &format!("{table}\n{about}\n"))?),
         (CHART, chart::svg(["ottla, fsync (default)", "ottla, replicated"], &groups)),
     ])
@@ -257,11 +281,19 @@ mod tests {
 
     #[test]
     fn ratios_compare_runs_of_the_same_round() {
-        let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap());
+        let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap(), ranges);
         assert!(
             table.contains("| Large batches: MB/s | higher | 100–400 | 0.50–0.75× | 2.0× |\n"),
             "{table}"
         );
+    }
+
+    #[test]
+    fn the_readme_has_medians() {
+        let rounds = [[100.0, 50.0, 200.0], [400.0, 300.0, 1200.0], [200.0, 400.0, 1000.0]];
+        let table = table(&rows(&results(&rounds)).unwrap(), medians);
+        assert!(table.contains("| Large batches: MB/s | higher | 200 | 0.75× | 3.0× |\n"), "{table}");
+        assert_eq!(median(&json!([4.0, 1.0, 2.0, 9.0])), Some(3.0));
     }
 
     #[test]
