@@ -84,7 +84,7 @@ fn run_steps(steps: &[(&'static str, Step)]) -> Vec<Missing> {
     for (&(what, step), result) in steps.iter().zip(results) {
         // What comes from afar may fail to come now and then.
         match result.or_else(|_| step()) {
-            Ok(()) => println!("{what}: installed"),
+            Ok(()) => println!("{what}: ready"),
             Err(why) => {
                 println!("{what}: missing: {why}");
                 missing.push(Missing { what, why });
@@ -125,7 +125,10 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Command {
 fn system_packages(packages: &[&str]) -> Result<(), String> {
     let root = quietly(command("id", &["-u"])).is_ok_and(|id| id.trim() == "0");
     if !root || !found("apt-get") {
-        return Err(format!("install {} (only root can do it here, with apt-get)", packages.join(" ")));
+        return Err(format!(
+            "run `sudo apt install {}`, or the equivalent on this system",
+            packages.join(" ")
+        ));
     }
     let _apt = APT.lock();
     let apt = |args: &[&str]| {
@@ -149,11 +152,11 @@ pub fn venv() -> Result<(), String> {
 
 /// Creates the virtual environment `name` with the packages of the requirements files, unless it is up to date.
 pub(crate) fn python_environment(name: &str, requirements: &[&str]) -> Result<(), String> {
-    need(&["python3"], &["python3", "python3-venv"])?;
     let dir = compat().join(name);
     let python = dir.join("bin/python");
     let inputs: Vec<PathBuf> = requirements.iter().map(PathBuf::from).collect();
     once(name, &inputs, &python, || {
+        need(&["python3"], &["python3", "python3-venv"])?;
         let make = || quietly(command("python3", &["-m", "venv", "--clear", &dir.to_string_lossy()]));
         if make().is_err() {
             system_packages(&["python3-venv"])?; // Debian keeps a part of the standard library apart.
@@ -163,6 +166,8 @@ pub(crate) fn python_environment(name: &str, requirements: &[&str]) -> Result<()
         pip.args(requirements.iter().flat_map(|file| ["-r", file]));
         quietly(pip).map(|_| ())
     })
+    // A failed installation leaves an interpreter without the packages, which the tests would take for a complete one.
+    .inspect_err(|_| drop(std::fs::remove_dir_all(&dir)))
 }
 
 /// What makes namespaces and file systems, where we are root and such tests run.
@@ -335,4 +340,19 @@ fn npm_package(name: &str, package: &str) -> Result<(), String> {
         ];
         quietly(command("npm", &args)).map(|_| ())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_python_installation_leaves_no_interpreter() {
+        let name = format!("failed-venv-{}", std::process::id());
+        let interpreter = compat().join(&name).join("bin/python");
+        std::fs::create_dir_all(interpreter.parent().unwrap()).unwrap();
+        std::fs::write(&interpreter, "").unwrap();
+        assert!(python_environment(&name, &["no-such-requirements.txt"]).is_err());
+        assert!(!interpreter.exists());
+    }
 }

@@ -29,7 +29,7 @@ impl Phases {
 
     /// Prints the total and every phase again.
     pub(crate) fn summarize(&self) {
-        println!("\n--- all of it, in {} s", self.began.elapsed().as_secs());
+        println!("\n--- total: {} s", self.began.elapsed().as_secs());
         self.ended.lock().iter().for_each(|line| println!("{line}"));
         println!();
     }

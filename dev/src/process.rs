@@ -5,6 +5,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+/// A list of test names would fill the screen.
+const SHOWN_WORDS_MAX: usize = 16;
+
 /// The workspace's directory.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in the workspace").to_owned()
@@ -66,7 +69,10 @@ pub(crate) fn copy_sources(tree: &Path, copy: &Path) -> std::io::Result<()> {
 
 fn shown(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
-    let words: Vec<String> = words.map(|w| w.to_string_lossy().into_owned()).collect();
+    let mut words: Vec<String> = words.map(|w| w.to_string_lossy().into_owned()).collect();
+    if words.len() > SHOWN_WORDS_MAX {
+        words.splice(SHOWN_WORDS_MAX.., ["…".to_owned()]);
+    }
     words.join(" ")
 }
 

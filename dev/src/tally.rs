@@ -80,6 +80,8 @@ impl Tally {
 
     /// Reads one line of output of Rust's test harness.
     pub(crate) fn read_rust(&mut self, line: &str) {
+        // With `--quiet`, the harness names a failed test in this form.
+        self.failures.extend(line.strip_suffix(" --- FAILED").map(str::to_owned));
         let Some(line) = line.trim().strip_prefix("test ") else { return };
         if let Some(result) = line.strip_prefix("result: ") {
             self.add_counts(result.split_once(". ").map_or(result, |(_, counts)| counts), ';');
@@ -140,12 +142,13 @@ mod tests {
             "running 8 tests",
             "test wire::good ... ok",
             "test wire::bad ... FAILED",
+            "wire::quiet --- FAILED",
             "test wire::java ... ignored, needs Java",
-            "test result: FAILED. 5 passed; 1 failed; 2 ignored; 0 measured; 7 filtered out; finished in 0.1s",
+            "test result: FAILED. 5 passed; 2 failed; 2 ignored; 0 measured; 7 filtered out; finished in 0.1s",
         ] {
             tally.read_rust(line);
         }
-        assert_eq!(tally.summary(), "FAILED wire::bad\n5 passed, 1 failed, 2 skipped");
+        assert_eq!(tally.summary(), "FAILED wire::bad\nFAILED wire::quiet\n5 passed, 2 failed, 2 skipped");
     }
 
     #[test]

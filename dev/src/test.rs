@@ -61,6 +61,11 @@ pub(crate) fn run(args: &Args) -> bool {
     }
     phases.summarize();
     let is_incomplete = compat.skipped + checks.skipped > 0 || !missing.is_empty();
+    if rust.skipped > 0 {
+        println!(
+            "the skipped Rust tests are marked #[ignore]: they run only by hand, or need what this machine lacks"
+        );
+    }
     let mut all = Tally::default();
     let groups =
         [("Rust tests", rust), ("fuzz targets", fuzzed), ("compatibility tests", compat), ("checks", checks)];

@@ -122,7 +122,7 @@ impl Plan {
             ),
             (
                 self.tier < Tier::All,
-                "not run without --all: fuzz targets, both installs, the README's commands, release checks, instruction counts, \
+                "not run without --all: fuzz targets, `cargo install`, the README's commands, release checks, instruction counts, \
                  the shipped build, the runbooks, the long compatibility tests, the Helm chart",
             ),
         ];

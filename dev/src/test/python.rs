@@ -15,7 +15,13 @@ const WORKERS_MAX: usize = 6;
 /// Runs the client tests of the plan's tier.
 pub(super) fn clients(plan: &Plan) -> Tally {
     if plan.tier == Tier::Quick {
-        return pytest(plan, &install::smoke_python(), &plan.binary(), tiers::SMOKE, &["-n", "0"]);
+        return pytest(
+            plan,
+            &install::smoke_python(),
+            &plan.binary(),
+            tiers::SMOKE,
+            &["-n", "0", "--durations=1"],
+        );
     }
     let (workers, without_smoke) =
         (workers(&plan.against).to_string(), format!("--ignore-glob=*/{}", tiers::SMOKE));
@@ -45,7 +51,7 @@ fn workers(against: &str) -> usize {
 fn pytest(plan: &Plan, python: &Path, binary: &Path, files: &str, options: &[&str]) -> Tally {
     let mut tally = Tally::default();
     if !python.exists() {
-        tally.record("compatibility tests", Outcome::Skipped("the Python clients are missing".to_owned()));
+        tally.record("all client tests", Outcome::Skipped("the Python clients are missing".to_owned()));
         return tally;
     }
     let mut pytest = Command::new(python);

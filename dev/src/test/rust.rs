@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use super::plan::Plan;
-use crate::process::{found, passes_aside, passes_reading};
+use crate::process::{found, giving_way, passes, passes_aside, passes_reading};
 use crate::tally::{Outcome, Tally};
 use crate::tiers::{SIMULATED, SLOW_RUST_TESTS, Tier};
 use crate::{install, lint};
@@ -62,7 +62,12 @@ impl Filter {
 pub(super) fn compile(plan: &Plan) {
     let mut build = plan.profile.rust_tests();
     build.arg("--no-run");
-    passes_aside(build, &mut |_| {});
+    if plan.tier == Tier::Quick {
+        // The smoke tests end long before this build, and minutes of silence would look like a hang.
+        passes(giving_way(&build));
+    } else {
+        passes_aside(build, &mut |_| {});
+    }
 }
 
 /// Runs the simulated tests at a low priority.
@@ -89,17 +94,20 @@ pub(super) fn real_time(plan: &Plan) -> Tally {
 
 fn run(
     plan: &Plan,
-    passes: fn(Command, &mut dyn FnMut(&str)) -> bool,
+    execute: fn(Command, &mut dyn FnMut(&str)) -> bool,
     mut tests: Command,
     arguments: &[&str],
 ) -> Tally {
     let mut tally = Tally::default();
-    tests.args(["--no-fail-fast", "--"]).args(arguments);
+    tests
+        .args(["--no-fail-fast", "--"])
+        .args((plan.tier == Tier::Quick).then_some("--quiet"))
+        .args(arguments);
     plan.seed(&mut tests);
     if let Some(classpath) = install::java_messages() {
         tests.env("OTTLA_JAVA_MESSAGES_CP", classpath);
     }
-    if !passes(tests, &mut |line| tally.read_rust(line)) && tally.failed == 0 {
+    if !execute(tests, &mut |line| tally.read_rust(line)) && tally.failed == 0 {
         let why = "the tests do not compile, or one of them aborted its process".to_owned();
         tally.record("cargo test", Outcome::Failed(why));
     }

@@ -193,16 +193,25 @@ fn rows(results: &Value) -> io::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// The cells of the performance page.
+/// The cells of the performance page: each median with its range.
 fn ranges(row: &Row) -> [String; 3] {
-    let [fsync, replicated] = row.ratios.bars.each_ref().map(|bar| bar.label.clone());
-    [row.kafka.map(|range| show_range(range, number)).unwrap_or_default(), fsync, replicated]
+    let cell =
+        |median: Option<String>, range: &str| median.map(|it| format!("{it} ({range})")).unwrap_or_default();
+    let kafka = row.kafka.map(|range| show_range(range, number)).unwrap_or_default();
+    let mode = |at: usize| {
+        cell(row.medians[at + 1].map(|ratio| show_ratio(ratio) + "×"), &row.ratios.bars[at].label)
+    };
+    [cell(row.medians[0].map(number), &kafka), mode(0), mode(1)]
 }
 
-/// The cells of the README, which is read at a glance.
+/// The cells of the README, which is read at a glance: the medians, in bold where ottla is better.
 fn medians(row: &Row) -> [String; 3] {
     let [kafka, fsync, replicated] = row.medians;
-    let ratio = |ratio: f64| show_ratio(ratio) + "×";
+    let ratio = |ratio: f64| {
+        let is_better = if row.ratios.higher_is_better { ratio > 1.0 } else { ratio < 1.0 };
+        let bold = if is_better { "**" } else { "" };
+        format!("{bold}{}×{bold}", show_ratio(ratio))
+    };
     [kafka.map(number), fsync.map(ratio), replicated.map(ratio)].map(Option::unwrap_or_default)
 }
 
@@ -283,7 +292,9 @@ mod tests {
     fn ratios_compare_runs_of_the_same_round() {
         let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap(), ranges);
         assert!(
-            table.contains("| Large batches: MB/s | higher | 100–400 | 0.50–0.75× | 2.0× |\n"),
+            table.contains(
+                "| Large batches: MB/s | higher | 250 (100–400) | 0.62× (0.50–0.75×) | 2.0× (2.0×) |\n"
+            ),
             "{table}"
         );
     }
@@ -292,7 +303,7 @@ mod tests {
     fn the_readme_has_medians() {
         let rounds = [[100.0, 50.0, 200.0], [400.0, 300.0, 1200.0], [200.0, 400.0, 1000.0]];
         let table = table(&rows(&results(&rounds)).unwrap(), medians);
-        assert!(table.contains("| Large batches: MB/s | higher | 200 | 0.75× | 3.0× |\n"), "{table}");
+        assert!(table.contains("| Large batches: MB/s | higher | 200 | 0.75× | **3.0×** |\n"), "{table}");
         assert_eq!(median(&json!([4.0, 1.0, 2.0, 9.0])), Some(3.0));
     }
 
