@@ -280,6 +280,8 @@ def at_work(broker, replicas, instances, short, long, protocol="classic"):
             lines = work.until_complete()
             print(f"  {lines} lines: {sum(work.watcher.counts.values())} counts and {len(work.watcher.pairs)} pairs, each once", flush=True)
             for app in work.apps:
+                # The other instance may have done all the work while a restarted one has not installed its shutdown hook yet.
+                until(f"{app.name} has started", app.state, PROGRESS_SECONDS)
                 app.stop()
         finally:
             work.end()
