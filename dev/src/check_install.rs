@@ -9,9 +9,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::install::command;
-use crate::process::{cargo, copy_sources, giving_way, quietly, root, target};
+use crate::process::{Fallible, cargo, copy_sources, giving_way, quietly, root, target};
 use crate::tally::Outcome;
-use crate::trial_node::{self, Fallible, TrialNode};
+use crate::trial_node::{self, TrialNode};
 
 /// Only a node that hangs takes this long to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);

@@ -9,9 +9,9 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::phases::Phases;
-use crate::process::{copy_sources, root};
+use crate::process::{Fallible, copy_sources, root};
 use crate::tally::Outcome;
-use crate::trial_node::{self, Fallible, TrialNode};
+use crate::trial_node::{self, TrialNode};
 
 /// Only a build that hangs takes this long.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);

@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+pub(crate) type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
+
 /// A list of test names would fill the screen.
 const SHOWN_WORDS_MAX: usize = 16;
 

@@ -1,17 +1,14 @@
 //! `cargo dev check-release`: checks the workflows, the dependencies' licences and the library's public API.
 
-use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::conda;
 use crate::install::{command, go_program};
-use crate::process::{cargo, passes, quietly, root};
+use crate::process::{Fallible, cargo, passes, quietly, root};
 use crate::public_api;
 use crate::tally::Outcome;
-
-type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// A pinned tool and the check that it runs.
 struct Tool {

@@ -1,6 +1,5 @@
 //! A broker that a check starts as a user would, to see that it serves kcat.
 
-use std::error::Error;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -8,10 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::install::command;
-use crate::process::{found, quietly};
+use crate::process::{Fallible, found, quietly};
 use crate::tally::Outcome;
-
-pub(crate) type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// Scripts wait for this line, so it never changes.
 const READY_LINE: &str = "Transitioning from RECOVERY to RUNNING";

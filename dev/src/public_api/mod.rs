@@ -6,7 +6,6 @@
 mod listing;
 mod merge;
 
-use std::error::Error;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -15,10 +14,8 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::install::{command, compat};
-use crate::process::{cargo, passes, quietly, root, target};
+use crate::process::{Fallible, cargo, passes, quietly, root, target};
 use crate::tally::Outcome;
-
-type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// The commit of the last release. Programs that compile against it must keep compiling.
 const BASELINE: &str = "6ecdbfe";

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::broker::{Kind, Site};
 use super::chart::{self, Bar, Group};
-use super::report::{self, number};
+use super::report::{self, Spread, number};
 use super::scenario::Metrics;
 use super::{Args, chosen, once};
 use crate::process::{quietly, root};
@@ -139,20 +139,18 @@ fn ratios(measures: &[Measure], rounds: &[[Metrics; 3]]) -> Value {
     Value::Object(measures.iter().map(|measure| (measure.metric.to_owned(), of(measure.metric))).collect())
 }
 
-/// A non-empty list of positive numbers, in ascending order.
-fn sorted(values: &Value) -> Option<Vec<f64>> {
+/// Returns `None` unless `values` is a non-empty list of positive numbers.
+fn spread(values: &Value) -> Option<Spread> {
     let values = values.as_array()?.iter().map(|value| value.as_f64().filter(|value| *value > 0.0));
-    let mut values: Vec<f64> = values.collect::<Option<_>>()?;
-    values.sort_by(f64::total_cmp);
-    (!values.is_empty()).then_some(values)
+    Spread::of(values.collect::<Option<_>>()?)
 }
 
 fn range(values: &Value) -> Option<(f64, f64)> {
-    sorted(values).map(|values| (values[0], values[values.len() - 1]))
+    spread(values).map(|spread| (spread.least, spread.most))
 }
 
 fn median(values: &Value) -> Option<f64> {
-    sorted(values).map(|values| values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]))
+    spread(values).map(|spread| spread.median)
 }
 
 fn show_range((low, high): (f64, f64), show: impl Fn(f64) -> String) -> String {

@@ -16,22 +16,29 @@ pub(crate) struct Runs {
 
 /// Of one metric over several runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Spread {
-    median: f64,
-    least: f64,
-    most: f64,
+pub(super) struct Spread {
+    pub(super) median: f64,
+    pub(super) least: f64,
+    pub(super) most: f64,
 }
 
-impl Runs {
-    fn spread(&self, metric: &str) -> Option<Spread> {
-        let mut values: Vec<f64> =
-            self.runs.iter().filter_map(|run| run.get(metric)).filter(|value| value.is_finite()).collect();
+impl Spread {
+    /// Returns `None` if there is no value.
+    pub(super) fn of(mut values: Vec<f64>) -> Option<Spread> {
         values.sort_by(f64::total_cmp);
         let (least, most) = (*values.first()?, *values.last()?);
         let middle = values.len() / 2;
         let median =
             if values.len() % 2 == 1 { values[middle] } else { (values[middle - 1] + values[middle]) / 2.0 };
         Some(Spread { median, least, most })
+    }
+}
+
+impl Runs {
+    fn spread(&self, metric: &str) -> Option<Spread> {
+        Spread::of(
+            self.runs.iter().filter_map(|run| run.get(metric)).filter(|value| value.is_finite()).collect(),
+        )
     }
 
     pub(super) fn median(&self, metric: &str) -> Option<f64> {
