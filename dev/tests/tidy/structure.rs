@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Findings, Source, clean, sources, words};
 
-/// The folders of `ottla-log` that are checked, each with its central type.
-const FOLDERS: &[(&str, &str)] = &[("storage", "Log"), ("replica", "Partition")];
-const IMPL_FILES_MAX: usize = 5;
+/// The folders of `ottla-log` that are checked for import circles.
+const FOLDERS: &[&str] = &["storage", "replica"];
+/// Its central types, and how many files may have an `impl` of each.
+const CENTRAL_TYPES: &[(&str, usize)] = &[("Log", 5), ("Partition", 5), ("ReplicaManager", 10)];
 const CIRCLE_FILES_MAX: usize = 4;
 const ROOT: &str = "crates/log/src/";
 /// Ends the search for an item whose re-exports refer to each other.
@@ -179,7 +180,7 @@ fn check_circles(sources: &[Source], folder: &str) -> Findings {
         .collect()
 }
 
-fn check_impls(sources: &[Source], name: &str) -> Findings {
+fn check_impls(sources: &[Source], name: &str, files_max: usize) -> Findings {
     let is_impl = |line: &str| {
         let target = line.trim_start().strip_prefix("impl ").and_then(|rest| rest.split(' ').next());
         target.is_some_and(|path| path.rsplit("::").next() == Some(name))
@@ -191,19 +192,31 @@ fn check_impls(sources: &[Source], name: &str) -> Findings {
         files.len(),
         files.join(" ")
     );
-    (files.len() > IMPL_FILES_MAX).then_some(finding).into_iter().collect()
+    (files.len() > files_max).then_some(finding).into_iter().collect()
 }
 
 #[test]
 fn import_circles_are_small() {
     let sources = sources();
-    clean(FOLDERS.iter().flat_map(|(folder, _)| check_circles(&sources, folder)).collect());
+    clean(FOLDERS.iter().flat_map(|folder| check_circles(&sources, folder)).collect());
 }
 
 #[test]
 fn central_types_are_implemented_in_few_files() {
     let sources = sources();
-    clean(FOLDERS.iter().flat_map(|(_, name)| check_impls(&sources, name)).collect());
+    clean(
+        CENTRAL_TYPES.iter().flat_map(|&(name, files_max)| check_impls(&sources, name, files_max)).collect(),
+    );
+}
+
+#[test]
+fn the_fields_of_a_partitions_state_are_private_to_the_partition() {
+    let sources = sources();
+    let file = sources.iter().find(|it| it.path == format!("{ROOT}replica/partition/state.rs")).unwrap();
+    let (_, definition) = file.product.split_once("struct State {").unwrap();
+    let (fields, _) = definition.split_once("\n}").unwrap();
+    let is_visible = |line: &&str| line.trim().starts_with("pub") && !line.trim().starts_with("pub(super) ");
+    assert_eq!(fields.lines().filter(is_visible).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
@@ -233,7 +246,7 @@ fn impl_blocks_are_counted_by_file() {
     let findings = |last: &str| {
         let file = |at, text| Source::new(&format!("{ROOT}x/f{at}.rs"), text);
         let five = (0..5).map(|at| file(at, "impl Log {}\nimpl Log {}"));
-        check_impls(&five.chain([file(5, last)]).collect::<Vec<_>>(), "Log").len()
+        check_impls(&five.chain([file(5, last)]).collect::<Vec<_>>(), "Log", 5).len()
     };
     assert_eq!(findings("impl LogDir {}\nimpl Drop for Log {}"), 0);
     assert_eq!(findings("impl super::Log {}"), 1);

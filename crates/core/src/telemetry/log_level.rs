@@ -18,7 +18,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("kafka.coordinator.group", &["ottla::coordinator::group"]),
     ("kafka.coordinator.transaction", &["ottla::coordinator::txn", "ottla::node::txn_work"]),
     ("kafka.log", &["ottla::storage"]),
-    ("kafka.log.LogCleaner", &["ottla::storage::cleaner", "ottla::replica::upkeep::cleaner"]),
+    ("kafka.log.LogCleaner", &["ottla::storage::cleaner", "ottla::replica::compaction::cleaner"]),
     ("kafka.network", &["ottla::server"]),
     ("kafka.request.logger", &["kafka.request.logger"]),
     ("kafka.server.KafkaApis", &["ottla::api"]),

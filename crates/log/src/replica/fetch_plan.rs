@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch_session::{FetchKey, Wanted};
+use super::integrity::verification::Verifier;
 use super::partition::{Deferred, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read};
 use super::purgatory::FetchWaiter;
 use super::queries::stalled_reads::StalledRead;
 use super::replica_throttle::ReplicaThrottle;
 use super::state::{Reader, SessionNews};
 use super::tiering::PendingRead;
-use super::upkeep::verification::Verifier;
 use crate::storage::{FileSlice, WaitsFor};
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
 

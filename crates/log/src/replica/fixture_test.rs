@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::compaction::peers::{NoReport, Transport};
 use super::leading::leader::Altered;
-use super::upkeep::peers::{NoReport, Transport};
 use super::{
     Acks, AlterPartition, Append, Asked, BoundsAnswer, EndpointError, Endpoints, FetchWaiter, FetchedFrom,
     FetchedPartition, FetcherSettings, FollowerFetchAnswer, FollowerFetchRequest, FollowerRead, Isolation,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use super::integrity::admission::AdmissionCheck;
+use super::integrity::damage::Repair;
+use super::integrity::indexes::IndexRebuilder;
+use super::integrity::verification::{Verifier, request_verification};
 use super::partition::{Partition, Read, State};
 use super::shared::PartitionHooks;
 use super::tiering::{RemoteFetch, RemoteRead};
-use super::upkeep::admission::AdmissionCheck;
-use super::upkeep::damage::Repair;
-use super::upkeep::indexes::IndexRebuilder;
-use super::upkeep::verification::{Verifier, request_verification};
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
 
 pub(super) struct Hooks;

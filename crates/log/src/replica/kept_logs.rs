@@ -11,10 +11,10 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::election::role_change::RoleChange;
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::Partition;
 use super::roles::NameHold;
-use super::upkeep::role_change::RoleChange;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::publish::Publisher;
 use crate::storage::{LogFate, Manager as LogManager};

@@ -1,29 +1,27 @@
 //! All partitions of this broker, by topic.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
 use imbl::Vector;
 use parking_lot::{Mutex, RwLock};
 
+use super::compaction::cleaner_state::Cleaner;
 use super::following::assignment::Fetchers;
 use super::following::leader_endpoint::ReplicaSynced;
+use super::high_watermark_checkpoints::HighWatermarkCheckpoints;
 use super::hooks::Hooks;
 use super::journal_syncer::PartitionTable;
 use super::kept_logs::KeptLogs;
 use super::leading::follower_waits::FollowerWaits;
 use super::leading::lease::Lease;
+use super::log_dirs::move_registry::Moves;
 use super::partition::Partition;
 use super::roles::{Applied, ChangeQueues, LogNames, SettingsOf};
 use super::shared::Shared;
-use super::upkeep::cleaner::Cleaner;
-use super::upkeep::move_registry::Moves;
 use crate::env::Env;
 use crate::storage::Manager as LogManager;
-use crate::types::{
-    ErrorCode, FastMap, Ms, NodeId, Offset, PartitionIndex, Rng, TopicId, TopicName, TopicPartition,
-};
+use crate::types::{ErrorCode, FastMap, Ms, NodeId, PartitionIndex, Rng, TopicId, TopicName, TopicPartition};
 
 /// The partitions that this broker holds replicas of.
 pub struct ReplicaManager {
@@ -37,10 +35,7 @@ pub struct ReplicaManager {
     follower_waits: FollowerWaits,
     pub(super) moves: Arc<Moves>,
     pub(super) kept_logs: Arc<KeptLogs>,
-    /// What was written down of high watermarks; read when the first partition with followers is opened.
-    pub(super) high_watermarks: OnceLock<BTreeMap<TopicPartition, Offset>>,
-    /// For each log directory, the high watermarks that this run has checkpointed last, and when. The lock is held during a checkpoint.
-    pub(super) written_high_watermarks: Vec<Mutex<Option<(BTreeMap<TopicPartition, Offset>, Ms)>>>,
+    pub(super) high_watermarks: HighWatermarkCheckpoints,
     /// Held while slots change.
     pub(super) applied: Mutex<Applied>,
     pub(super) changes: Arc<ChangeQueues>,
@@ -118,7 +113,7 @@ impl ReplicaManager {
             node_id,
             env: env.clone(),
             shared: Shared::new(node_id, env, logs.dirs(), &(Weak::clone(replicas) as _), &Hooks),
-            written_high_watermarks: logs.dirs().iter().map(|_| Mutex::default()).collect(),
+            high_watermarks: HighWatermarkCheckpoints::new(logs.dirs().len()),
             applied: Mutex::default(),
             changes: ChangeQueues::new(env.tasks.clone(), logs.dirs().len()),
             log_names: Arc::default(),
@@ -129,7 +124,6 @@ impl ReplicaManager {
             cleaner: Arc::default(),
             follower_waits: FollowerWaits::default(),
             moves,
-            high_watermarks: OnceLock::new(),
             settings_of,
             rng: Mutex::new(env.seeds.rng()),
             topics: RwLock::default(),

@@ -11,22 +11,29 @@
 //! 1. `state`: the owners of a partition's log, high watermark and replication state. What a leader concludes from its followers is
 //!    [`leader`], and what a follower does next is [`follower`]. Both are pure.
 //! 2. `partition`: roles, append, read and the high watermark. `shared` has what all partitions of a broker use.
-//! 3. The features, as types that borrow a partition: `following`, `queries`, `validation`, `mirroring`, `tiering`, `upkeep`,
-//!    `replica_throttle` and `fetch_plan`. `hooks` lets the partition call them, and `partition_api` lets other crates.
+//! 3. The features, as types that borrow a partition: `following`, `queries`, `validation`, `mirroring`, `tiering`, `integrity`,
+//!    `election`, `replica_throttle` and `fetch_plan`. `hooks` lets the partition call them, and `partition_api` lets other crates.
 //! 4. `manager`: the table of partitions.
-//! 5. The tasks that visit all partitions: `roles`, `diagnosis`, and those in `leading`, `tiering` and `upkeep`.
+//! 5. The tasks that visit all partitions: `roles`, `maintenance`, `compaction`, `log_dirs`, `diagnosis`, and those in `leading`,
+//!    `tiering` and `integrity`. `manager_api` lets other crates start and query them.
 
+mod compaction;
 mod decompression;
 mod diagnosis;
-mod dir_usage;
+mod election;
 mod fetch_plan;
 mod following;
+mod high_watermark_checkpoints;
 mod hooks;
+mod integrity;
 mod journal_syncer;
 mod kept_logs;
 mod lanes;
 mod leading;
+mod log_dirs;
+mod maintenance;
 mod manager;
+mod manager_api;
 mod mirroring;
 mod partition;
 mod partition_api;
@@ -43,15 +50,15 @@ mod stats;
 mod test_cluster;
 mod throttle;
 mod tiering;
-mod upkeep;
 mod validation;
 
 pub use crate::storage::MirrorLogError;
+pub use compaction::cleaner::CleanerSettings;
+#[doc(hidden)]
+pub use compaction::cleaner_stats::CleanerStats;
 pub use decompression::{INLINE_BYTES_MAX, MEDIUM_BYTES_MAX};
 pub use diagnosis::conditions::IdleTransaction;
 pub use diagnosis::status::ReplicaStatus;
-#[doc(hidden)]
-pub use dir_usage::{DirUsage, ReplicaUsage};
 pub use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::assignment::{Endpoints, FetcherSettings};
 pub use following::leader_endpoint::{
@@ -69,6 +76,9 @@ pub use leading::predecessors::AskToGiveWay;
 pub use leading::probes::{METADATA_WAIT, ProbeTiming, Prober};
 pub use leading::session_shards::ShardedSessions;
 pub use leading::{fetch_session, leader};
+pub use log_dirs::assignment_queue::AssignReplicasToDirs;
+#[doc(hidden)]
+pub use log_dirs::usage::{DirUsage, ReplicaUsage};
 pub use manager::{ReplicaManager, TopicReplicas};
 pub use partition::{
     Acks, Append, AppendError, Appended, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read,
@@ -83,7 +93,3 @@ pub use state::{Reader, SessionNews};
 pub use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};
-pub use upkeep::assignment_queue::AssignReplicasToDirs;
-pub use upkeep::cleaner::CleanerSettings;
-#[doc(hidden)]
-pub use upkeep::cleaner_stats::CleanerStats;

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 use super::decompression::DecompressionBudget;
 use super::diagnosis::status::{ReplicaMetrics, ReplicaStatus};
+use super::election::role_change::RoleChange;
+use super::integrity::verification::Verifier;
 use super::mirroring::copy::{MirrorLog, MirrorPosition};
 use super::mirroring::steps::MirrorSteps;
 use super::partition::{Isolation, Partition};
@@ -16,8 +18,6 @@ use super::queries::log_reader::{LogReader, read_verified_batches};
 use super::queries::offsets::{OffsetAsker, OffsetAt, OffsetFinder, OffsetQuery};
 use super::replica_throttle::ReplicaThrottle;
 use super::tiering::{RemoteFetch, TierOffset, TieredLookup};
-use super::upkeep::role_change::RoleChange;
-use super::upkeep::verification::Verifier;
 use super::validation::{BatchValidator, LargeBatchValidator};
 use crate::config::schema_validation::SchemaValidation;
 use crate::schema::mirror::{AbortedTransaction, StepDone};

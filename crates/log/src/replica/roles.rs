@@ -21,13 +21,16 @@ use imbl::Vector;
 use uuid::Uuid;
 
 use self::applied::LateOpens;
+use super::election::successor::is_last_electable;
+use super::election::tail_recovery::assign_role;
+use super::integrity::verification::TAIL_BYTES;
 use super::kept_logs::{is_restored, kept_directory};
+use super::log_dirs::assignments::DirAssigner;
+use super::log_dirs::moves::Placement;
 use super::manager::{ReplicaManager, Slot, TopicReplicas};
 use super::partition::{Partition, may_be_fetched_again};
 use super::settings::PartitionSettings;
-use super::tiering::TieredPartition;
-use super::upkeep::successor::is_last_electable;
-use super::upkeep::verification::TAIL_BYTES;
+use super::tiering::{TieredPartition, topic_tiering};
 use crate::config::remote_storage::TopicTiering;
 use crate::config::schema_validation::SchemaValidation;
 use crate::health::Code;
@@ -62,7 +65,7 @@ impl NewReplicaConfig {
     fn of(replicas: &ReplicaManager, image: &MetadataImage, topic: &str) -> NewReplicaConfig {
         NewReplicaConfig {
             settings: (replicas.settings_of)(image, topic),
-            tiering: replicas.topic_tiering(image, topic),
+            tiering: topic_tiering(replicas, image, topic),
             validation: schema_validation(image, topic),
         }
     }
@@ -96,7 +99,9 @@ impl ReplicaManager {
         self.update_mirroring(image, &writable);
         if !delta.brokers.is_empty() && !self.logs.has_all_dirs() {
             let image = Arc::clone(image);
-            self.submit(QueueId::OfflineReplicas, move |replicas| replicas.check_offline_replicas(&image));
+            self.submit(QueueId::OfflineReplicas, move |replicas| {
+                DirAssigner::new(replicas).check_offline_replicas(&image)
+            });
         }
         self.update_settings(image, delta);
         self.log_role_changes(image, delta);
@@ -350,7 +355,7 @@ impl ReplicaManager {
                 });
                 partition.published_role().set_assigned_leader(registration.leader == self.node_id);
                 self.update(partition, !keeps_role, move |replicas, partition| {
-                    replicas.assign_role(partition, &registration, is_restored);
+                    assign_role(replicas, partition, &registration, is_restored);
                     if let Some(fetchers) = replicas.fetchers.get() {
                         fetchers.assign(partition, &registration);
                     }
@@ -371,7 +376,7 @@ impl ReplicaManager {
                     }
                 });
             }
-            _ => self.check_directory(&image, (topic, index), &registration, slot),
+            _ => DirAssigner::new(self).check_directory(&image, (topic, index), &registration, slot),
         }
     }
 
@@ -379,7 +384,7 @@ impl ReplicaManager {
         if let Some(topic) = image.topics().get_by_id(id)
             && let Some(registration) = topic.partition(index)
         {
-            self.check_directory(image, (topic, index), registration, slot);
+            DirAssigner::new(self).check_directory(image, (topic, index), registration, slot);
         }
     }
 
@@ -418,7 +423,9 @@ impl ReplicaManager {
         let is_new_here = !is_restored && self.is_caught_up.load(Ordering::Acquire);
         let needed = needed_dir(registration, self.node_id);
         // Were it made anew, the others would take it for what they all have lost. Kafka's brokers refuse it as well.
-        if !is_new_here && let Some(fault) = self.unreachable_log(&name, registration, needed) {
+        if !is_new_here
+            && let Some(fault) = DirAssigner::new(self).unreachable_log(&name, registration, needed)
+        {
             tracing::error!(
                 "Partition {name} is offline on this broker: its log may be in a failed log directory: {fault}"
             );
@@ -450,7 +457,8 @@ impl ReplicaManager {
         }
         let is_tiered = is_restored && image.is_tiered(&topic.name);
         let kept_high_watermark = self.logs.prepare_restored(&name, topic.id, is_tiered);
-        let preferred = self.preferred_dir(&name, registration).or_else(|| self.responsive_dir());
+        let preferred =
+            DirAssigner::new(self).preferred_dir(&name, registration).or_else(|| self.responsive_dir());
         // Only a replica whose log has not been handed out can look for a successor.
         let check = match is_last_electable(registration, self.node_id) {
             false => OpenCheck::None,
@@ -490,7 +498,7 @@ impl ReplicaManager {
                 }
                 let shared = Arc::clone(&self.shared);
                 let partition = Partition::new(shared, identity, log, known.flatten(), settings.clone());
-                self.go_on_moving(&partition);
+                Placement::new(self).go_on_moving(&partition);
                 Slot::Here(partition)
             }
             Err(fault) => {
@@ -550,7 +558,7 @@ impl ReplicaManager {
         }
         if self.env.tasks.has_threads() {
             // The first replicated partition would otherwise read the checkpoints on the task that applies the metadata.
-            self.high_watermarks.get_or_init(|| self.logs.read_high_watermarks());
+            self.high_watermarks.at_start(&self.logs);
         }
         let is_here = |name: &TopicPartition, id: Option<TopicId>| {
             if id.is_some_and(|id| self.is_kept(image, id, name.partition)) {
@@ -579,7 +587,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn known_high_watermark(&self, name: &TopicPartition) -> Option<Offset> {
-        self.high_watermarks.get_or_init(|| self.logs.read_high_watermarks()).get(name).copied()
+        self.high_watermarks.at_start(&self.logs).get(name).copied()
     }
 
     /// Returns the topic's replicas if their logs are to be kept.
@@ -647,7 +655,7 @@ impl ReplicaManager {
     fn update_settings(&self, image: &Arc<MetadataImage>, delta: &MetadataDelta) {
         for topic in self.reconfigured_topics(delta) {
             let settings = (self.settings_of)(image, &topic.name);
-            let tiering = self.topic_tiering(image, &topic.name);
+            let tiering = topic_tiering(self, image, &topic.name);
             let validation = schema_validation(image, &topic.name);
             for partition in topic.iter() {
                 let settings = settings.clone();

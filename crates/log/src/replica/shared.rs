@@ -8,22 +8,22 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 
+use super::compaction::peers::Peers;
 use super::decompression::DecompressionBudget;
 use super::diagnosis::known::ConditionState;
+use super::election::deferred_elections::TailRecoveries;
+use super::election::successions::Successions;
+use super::integrity::admission_queue::Admissions;
 use super::journal_syncer::{JournalSyncer, PartitionTable};
 use super::lanes::Lanes;
 use super::leading::isr_changes::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
+use super::log_dirs::assignment_queue::Assignments;
 use super::partition::{Partition, Read, State};
 use super::stats::ReplicaStats;
 use super::throttle::Throttles;
 use super::tiering::{RemoteRead, Tiering};
-use super::upkeep::admission_queue::Admissions;
-use super::upkeep::assignment_queue::Assignments;
-use super::upkeep::deferred_elections::TailRecoveries;
-use super::upkeep::peers::Peers;
-use super::upkeep::successions::Successions;
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
 use crate::storage::dir::LogDir;

@@ -20,10 +20,18 @@ const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// The most bytes that one request reads in search of tombstones.
 const TOMBSTONE_BYTES_MAX: u64 = 64 << 20;
 
-impl ReplicaManager {
+/// Describes the replicas of a broker.
+pub(in crate::replica) struct ActivityReport<'a> {
+    replicas: &'a ReplicaManager,
+}
+
+impl<'a> ActivityReport<'a> {
+    pub(in crate::replica) fn new(replicas: &'a ReplicaManager) -> Self {
+        ActivityReport { replicas }
+    }
+
     /// Describes this broker's replicas of `partitions`. It opens their logs. Blocks.
-    #[doc(hidden)]
-    pub fn describe_activity(
+    pub(in crate::replica) fn describe_activity(
         &self,
         topic: &TopicReplicas,
         partitions: &BTreeSet<PartitionIndex>,
@@ -36,7 +44,7 @@ impl ReplicaManager {
             activity.is_corrupt = matches!(slot, Some(Slot::Damaged));
             if activity.is_corrupt {
                 let name = TopicPartition::new(Arc::clone(&topic.name), index);
-                let failures = self.shared.conditions.open_failures.lock();
+                let failures = self.replicas.shared.conditions.open_failures.lock();
                 activity.has_missing_files = matches!(failures.get(&name), Some((Code::LogFilesMissing, _)));
             }
             let partition = topic.partition(index)?;
@@ -65,12 +73,12 @@ impl ReplicaManager {
         has_cleaner: bool,
         scan_budget: &mut u64,
     ) -> Result<Vec<Hold>, ErrorCode> {
-        let now = self.env.clock.now();
+        let now = self.replicas.env.clock.now();
         let mut holds = tiering_holds(partition, now).map_err(|_| ErrorCode::KafkaStorageError)?;
         let has_remote_retention = TieredPartition::new(partition).has_remote_retention();
-        let failures = self.cleaner.failures(&partition.name());
+        let failures = self.replicas.cleaner.failures(&partition.name());
         let mut state = partition.lock_for_request()?;
-        let (high_watermark, is_corrupt) = (state.commit.high_watermark(), state.damage.is_known());
+        let (high_watermark, is_corrupt) = (state.high_watermark(), state.is_corrupt());
         let log = state.log_if_any().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !has_remote_retention {
             holds.extend(log.retention().retention_holds(high_watermark, now).map_err(storage_error)?);
@@ -102,11 +110,11 @@ fn describe_replica(
     state: &mut State,
     activity: &mut ReplicaActivity,
 ) -> Result<(), ErrorCode> {
-    activity.is_corrupt = state.damage.is_known();
+    activity.is_corrupt = state.is_corrupt();
     activity.has_missing_files =
-        state.log.has_missing_files() || state.log.get().and_then(|log| log.lost_first_segment()).is_some();
+        state.has_missing_files() || state.read_only_log().and_then(|log| log.lost_first_segment()).is_some();
     activity.is_disk_full = partition.log_dir().is_full();
-    activity.high_watermark = state.commit.high_watermark();
+    activity.high_watermark = state.high_watermark();
     (activity.throttles_followers, activity.is_throttled) =
         ReplicaThrottle::new(partition).throttles_in_effect();
     let log_end = state.log_if_any().map_or(0, |log| log.log_end_offset());

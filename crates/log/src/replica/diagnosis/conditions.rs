@@ -6,13 +6,15 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::unreadable::unreadable_partitions;
 use crate::config::topic::Durability;
 use crate::env::shortage;
-use crate::health::{Code, Conditions, ExitNotices};
+use crate::health::{Code, Conditions};
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration};
 use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role, State};
+use crate::replica::tiering::TieringReport;
 use crate::storage::dir::LogDir;
 use crate::types::{Ms, Offset, ProducerId, TopicPartition};
 
@@ -41,8 +43,7 @@ impl IdleTransaction {
 
 /// The producer, the start offset and the time of the last write of each open transaction of a leader whose log is open.
 fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
-    let (is_leader, high_watermark) =
-        (matches!(*state.role(), Role::Leader(_)), state.commit.high_watermark());
+    let (is_leader, high_watermark) = (matches!(*state.role(), Role::Leader(_)), state.high_watermark());
     let Some(log) = state.log_if_any() else { return Vec::new() };
     let is_blocked = is_leader
         && log.size_if_known().is_some_and(|bytes| bytes > 0)
@@ -57,52 +58,67 @@ fn open_transactions(state: &mut State) -> Vec<(ProducerId, Offset, Ms)> {
         .collect()
 }
 
-impl ReplicaManager {
-    #[doc(hidden)]
-    pub fn exit_notices(&self) -> &ExitNotices {
-        &self.shared.conditions.exits
+/// Finds what is wrong with the disks and replicas of a broker.
+pub(in crate::replica) struct ConditionCheck<'a> {
+    replicas: &'a ReplicaManager,
+}
+
+impl<'a> ConditionCheck<'a> {
+    pub(in crate::replica) fn new(replicas: &'a ReplicaManager) -> Self {
+        ConditionCheck { replicas }
     }
 
     /// Adds the conditions that need no scan.
-    #[doc(hidden)]
-    pub fn add_known_conditions(&self, conditions: &mut Conditions) {
-        for dir in self.logs.dirs() {
+    pub(in crate::replica) fn add_known_conditions(&self, conditions: &mut Conditions) {
+        for dir in self.replicas.logs.dirs() {
             if dir.is_failed() {
                 conditions.add(Code::LogDirectoryFailed, &dir.path().to_string_lossy());
             } else if dir.is_full() {
                 conditions.add(Code::DiskFull, &dir.path().to_string_lossy());
             }
         }
-        for (path, _) in self.logs.unusable() {
+        for (path, _) in self.replicas.logs.unusable() {
             conditions.add(Code::LogDirectoryFailed, &path.to_string_lossy());
         }
         // The scan may have reported the same hang.
-        if let Some(detail) =
-            self.shared.conditions.hangs.own.borrow().clone().filter(|_| !conditions.has(Code::DiskHung))
+        if let Some(detail) = self
+            .replicas
+            .shared
+            .conditions
+            .hangs
+            .own
+            .borrow()
+            .clone()
+            .filter(|_| !conditions.has(Code::DiskHung))
         {
             conditions.add(Code::DiskHung, &detail);
         }
-        for detail in self.shared.conditions.hangs.of_other_brokers() {
+        for detail in self.replicas.shared.conditions.hangs.of_other_brokers() {
             conditions.add(Code::DiskHung, &detail);
         }
-        self.exit_notices().add_to(conditions);
-        self.add_tiering_conditions(conditions);
-        self.shared.admissions.add_to(conditions);
-        self.cleaner.held.add_to(conditions);
+        self.replicas.shared.conditions.exits.add_to(conditions);
+        TieringReport::new(self.replicas).add_conditions(conditions);
+        self.replicas.shared.admissions.add_to(conditions);
+        self.replicas.cleaner.held.add_to(conditions);
         if let Some(warning) = shortage::recent_warning() {
             conditions.add(Code::ResourceShortage, &warning);
         }
     }
 
-    #[doc(hidden)]
-    pub async fn check_conditions(
-        self: &Arc<Self>,
+    pub(in crate::replica) async fn check_conditions(
+        &self,
         image: Arc<MetadataImage>,
     ) -> (Conditions, Vec<IdleTransaction>) {
-        let replicas = Arc::clone(self);
-        let scan = timeout(SCAN_TIMEOUT, self.env.tasks.run_blocking(move || replicas.scan_replicas(&image)));
+        let replicas = self.replicas.arc();
+        let scan = timeout(
+            SCAN_TIMEOUT,
+            self.replicas
+                .env
+                .tasks
+                .run_blocking(move || ConditionCheck::new(&replicas).scan_replicas(&image)),
+        );
         let mut syncs = Vec::new();
-        for dir in self.logs.dirs() {
+        for dir in self.replicas.logs.dirs() {
             syncs.push(self.find_hung_sync(dir));
         }
         let (scan, strays, syncs) =
@@ -122,12 +138,12 @@ impl ReplicaManager {
     /// The disk watchdog cannot serve here, because it can take much longer to notice a hang.
     async fn find_hung_sync(&self, dir: &LogDir) -> Option<(Code, String)> {
         let (first, steps, started) =
-            (self.shared.oldest_syncs(dir.path()), dir.sync_steps(), Instant::now());
+            (self.replicas.shared.oldest_syncs(dir.path()), dir.sync_steps(), Instant::now());
         loop {
-            let oldest = self.shared.oldest_syncs(dir.path());
+            let oldest = self.replicas.shared.oldest_syncs(dir.path());
             let is_waiting = first.into_iter().zip(oldest).any(|(then, now)| then.is_some() && then == now);
             // A sync may wait for the lock of a partition that moves, and so for another disk.
-            let is_waiting = is_waiting && self.moves.switching_in(dir).is_empty();
+            let is_waiting = is_waiting && self.replicas.moves.switching_in(dir).is_empty();
             if !is_waiting || dir.sync_steps() != steps || dir.is_failed() || dir.is_full() {
                 return None;
             }
@@ -140,12 +156,12 @@ impl ReplicaManager {
 
     /// With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
     pub(in crate::replica) fn code_of_slow_sync(&self, dir: &LogDir) -> Code {
-        let topics = self.topics();
+        let topics = self.replicas.topics();
         let is_awaited = topics.iter().flat_map(|topic| topic.iter()).any(|it| {
             (it.settings().durability == Durability::Fsync || it.published_role().is_outdated())
                 && it.log_dir().path() == dir.path()
         });
-        if is_awaited || !self.moves.switching_in(dir).is_empty() {
+        if is_awaited || !self.replicas.moves.switching_in(dir).is_empty() {
             Code::DiskHung
         } else {
             Code::LimitedEvidence
@@ -153,8 +169,8 @@ impl ReplicaManager {
     }
 
     async fn list_stray_logs(&self) -> Option<Vec<String>> {
-        let turn = Arc::clone(&self.shared.conditions.listing).lock_owned().await;
-        let logs = Arc::clone(&self.logs);
+        let turn = Arc::clone(&self.replicas.shared.conditions.listing).lock_owned().await;
+        let logs = Arc::clone(&self.replicas.logs);
         let list = move || {
             let (_turn, mut paths) = (turn, Vec::new());
             for dir in logs.dirs().iter().filter(|dir| !dir.is_failed()) {
@@ -164,17 +180,17 @@ impl ReplicaManager {
             }
             Some(paths)
         };
-        self.env.tasks.run_blocking(list).await.flatten()
+        self.replicas.env.tasks.run_blocking(list).await.flatten()
     }
 
     /// Blocks.
     fn scan_replicas(&self, image: &MetadataImage) -> (Conditions, Vec<IdleTransaction>) {
         let (mut conditions, mut idle) = (Conditions::default(), Vec::new());
-        let (now, mut lock_wait) = (self.env.clock.now(), HUNG_AFTER);
+        let (now, mut lock_wait) = (self.replicas.env.clock.now(), HUNG_AFTER);
         // A failed directory is the cause of its offline logs, and has its own condition.
-        let has_failed_dir =
-            !self.logs.unusable().is_empty() || self.logs.dirs().iter().any(|dir| dir.is_failed());
-        for topic in self.topics() {
+        let has_failed_dir = !self.replicas.logs.unusable().is_empty()
+            || self.replicas.logs.dirs().iter().any(|dir| dir.is_failed());
+        for topic in self.replicas.topics() {
             for (index, slot) in (0..).zip(&topic.partitions) {
                 let Some(registration) = image.topics().partition(&topic.name, index) else { continue };
                 let name = TopicPartition::new(Arc::clone(&topic.name), index);
@@ -203,7 +219,7 @@ impl ReplicaManager {
                                 });
                             }
                         }
-                        if let Some(lost) = state.log.get().and_then(|log| log.lost_first_segment()) {
+                        if let Some(lost) = state.read_only_log().and_then(|log| log.lost_first_segment()) {
                             let (first, last) = (lost.start, lost.end - 1);
                             let detail =
                                 format!("{name}: the segment with offsets {first} to {last} is missing");
@@ -211,7 +227,7 @@ impl ReplicaManager {
                             continue;
                         }
                         (
-                            state.damage.is_known() || state.log.has_missing_files(),
+                            state.is_corrupt() || state.has_missing_files(),
                             matches!(*state.role(), Role::Offline),
                         )
                     }
@@ -228,17 +244,17 @@ impl ReplicaManager {
                 }
             }
         }
-        if let Some(partitions) = self.unreadable_partitions(image) {
+        if let Some(partitions) = unreadable_partitions(self.replicas, image) {
             conditions.add(Code::UnreadablePartitions, &partitions);
         }
         (conditions, idle)
     }
 
     fn cause_of_corruption(&self, name: &TopicPartition, registration: &Registration) -> (Code, String) {
-        if let Some((code, why)) = self.shared.conditions.open_failures.lock().get(name) {
+        if let Some((code, why)) = self.replicas.shared.conditions.open_failures.lock().get(name) {
             return (*code, format!("{name}: {why}"));
         }
-        let has_source = registration.isr.iter().any(|id| *id != self.node_id);
+        let has_source = registration.isr.iter().any(|id| *id != self.replicas.node_id);
         (if has_source { Code::ReplicaCorrupt } else { Code::OnlyReplicaCorrupt }, name.to_string())
     }
 
@@ -249,11 +265,12 @@ impl ReplicaManager {
         name: &TopicPartition,
         registration: &Registration,
     ) -> Option<(Code, String)> {
-        let dir = registration.directory_of(self.node_id).filter(|_| registration.leader == NO_LEADER)?;
-        if dir == directory::LOST || image.brokers().get(self.node_id)?.has_online_dir(dir) {
+        let dir =
+            registration.directory_of(self.replicas.node_id).filter(|_| registration.leader == NO_LEADER)?;
+        if dir == directory::LOST || image.brokers().get(self.replicas.node_id)?.has_online_dir(dir) {
             return None;
         }
-        Some(match self.logs.copy_left(name) {
+        Some(match self.replicas.logs.copy_left(name) {
             Some(copy) => (Code::ReplicaMoveInterrupted, format!("{name}: the copy is {}", copy.display())),
             None => (Code::LogDirectoryMissing, format!("{name}: directory id {dir}")),
         })
@@ -287,7 +304,8 @@ mod tests {
             [(Durability::Fsync, Code::DiskHung), (Durability::Replicated, Code::LimitedEvidence)]
         {
             let cluster = Cluster::with_partition(durability, 2);
-            assert_eq!(cluster.manager(1).code_of_slow_sync(&cluster.manager(1).logs().dirs()[0]), code);
+            let replicas = cluster.manager(1);
+            assert_eq!(ConditionCheck::new(&replicas).code_of_slow_sync(&replicas.logs().dirs()[0]), code);
             cluster.stop().await;
         }
     }

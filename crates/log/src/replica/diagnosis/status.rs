@@ -45,21 +45,21 @@ impl<'a> ReplicaMetrics<'a> {
         if state.is_log_damaged() {
             return None;
         }
-        let log = state.log.get()?;
+        let log = state.read_only_log()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
         let replicas = state.registration().map_or(0, |it| it.replicas.len().saturating_sub(it.adding.len()));
         let isr_size = if let Role::Leader(leader) = state.role() { Some(leader.isr().len()) } else { None };
         Some(ReplicaStatus {
             log_start_offset: log.log_start_offset(),
             log_end_offset: log.log_end_offset(),
-            high_watermark: state.commit.high_watermark(),
-            bytes: state.log.size_if_known(),
+            high_watermark: state.high_watermark(),
+            bytes: state.size_if_known(),
             is_leader: isr_size.is_some(),
             isr_size: small(isr_size.unwrap_or(0)),
             replication_factor: small(replicas),
             min_isr: small(self.partition.load_settings().min_insync_replicas.min(replicas)),
-            follower_lag: if isr_size.is_some() { 0 } else { state.follower.lag() },
-            stable_lag: log.stable_lag_if_known(state.commit.high_watermark()),
+            follower_lag: if isr_size.is_some() { 0 } else { state.follower_lag() },
+            stable_lag: log.stable_lag_if_known(state.high_watermark()),
             open_txn_write_time: isr_size.and_then(|_| log.first_open_txn_write_time()),
             producer_ids: log.producer_id_count(),
         })
@@ -75,7 +75,7 @@ impl<'a> ReplicaMetrics<'a> {
             segments.filter_map(|file| disk.metadata(&path.join(file.name)).ok()).map(|it| it.len).sum();
         // The next scrape measures a stalled partition again.
         if let Some(mut state) = self.partition.lock_unless_stalled() {
-            state.log.set_unopened_size(bytes);
+            state.set_unopened_size(bytes);
         }
     }
 }

@@ -15,9 +15,9 @@ use crate::client::ANSWER_BYTES_MAX;
 use crate::config::BrokerConfig;
 use crate::env::Env;
 use crate::metadata::{NO_LEADER, Partition as Registration};
+use crate::replica::integrity::admission_queue::FetcherControl;
 use crate::replica::partition::Partition;
 use crate::replica::shared::Shared;
-use crate::replica::upkeep::admission_queue::FetcherControl;
 use crate::storage::dir::DirNews;
 use crate::types::{CollectBTree, LeaderEpoch, Ms, NodeId, PartitionIndex, TopicId};
 
@@ -160,7 +160,7 @@ impl Fetchers {
         // The partition's lock may be stuck, so it is not taken under the one that all log directories share.
         let (is_damaged, followed_epoch) = {
             let state = partition.lock();
-            (state.damage.is_known(), state.followed_epoch())
+            (state.is_corrupt(), state.followed_epoch())
         };
         let mut state = self.state.lock();
         if partition.queue_place().is_removed() {

@@ -24,10 +24,10 @@ use super::leader_endpoint::{
 };
 use super::notice_delivery::send_notices;
 use super::sync_notices::SyncNotices;
+use crate::replica::integrity::damage::Repair;
 use crate::replica::partition::Partition;
 use crate::replica::replica_throttle;
 use crate::replica::tiering::bootstrap;
-use crate::replica::upkeep::damage::Repair;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
 use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset, ShrinkIfSparse as _};

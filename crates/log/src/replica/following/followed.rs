@@ -8,9 +8,9 @@ use parking_lot::MutexGuard;
 
 use super::follower::LogView;
 use super::sync_notices::SyncNotices;
+use crate::replica::integrity::admission::{AdmissionCheck, warn_of_missed_removals};
 use crate::replica::partition::{Partition, State};
-use crate::replica::upkeep::admission::{AdmissionCheck, warn_of_missed_removals};
-use crate::storage::{self, Log, StorageError, WriteMode};
+use crate::storage::{self, Log, StorageError};
 use crate::types::{LeaderEpoch, Ms, Offset};
 use crate::wire::batch::{Batch, batches};
 
@@ -66,12 +66,11 @@ impl<'a> FollowerReplica<'a> {
     /// Starts following, unless the log has to be checked first. Completed syncs are reported to `notices` from now on.
     pub(super) fn follow(&self, notices: &Arc<SyncNotices>) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        state.follower.retract_notice(self.partition.key());
-        state.follower.report_to(notices);
+        state.report_syncs_to(notices);
         let view = view(&mut state).map_err(|fault| {
             // A cleanly closed log is first read here. Marking it corrupt makes the fetcher truncate it at once.
             if state.is_log_damaged() && !state.may_elect(self.partition.shared().node_id) {
-                state.damage.found(0);
+                state.mark_corrupt_from(0);
             }
             self.failed(&mut state, &fault)
         })?;
@@ -79,7 +78,7 @@ impl<'a> FollowerReplica<'a> {
             return Err(FollowError::NotFollowing);
         }
         // Records from an earlier leader also count only once they are synced.
-        let sync = state.log.needs_sync(self.partition.load_settings().durability);
+        let sync = state.needs_sync(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
     }
@@ -87,7 +86,7 @@ impl<'a> FollowerReplica<'a> {
     /// Appends the fetched records, and adopts the leader's high watermark and log start offset.
     pub(in crate::replica) fn take(&self, took: Took<'_>, now: Ms) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        state.follower.validate(self.epoch);
+        state.validate(self.epoch);
         let records = of_leader(self.epoch, took.records);
         let mut has_room = true;
         if !records.is_empty() {
@@ -99,9 +98,8 @@ impl<'a> FollowerReplica<'a> {
                 took.high_watermark,
                 now,
             );
-            match state.log.for_append(WriteMode::Deferred).append_as_follower(records, now) {
+            match state.append_as_follower(records, now) {
                 Ok(_appended) => {
-                    state.commit.on_append(records.len() as i64);
                     self.partition
                         .traffic()
                         .add(crate::replica::Traffic::ReplicationBytesIn, records.len() as u64);
@@ -122,9 +120,9 @@ impl<'a> FollowerReplica<'a> {
         }
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         if view.end >= took.high_watermark {
-            state.admission.end_lag();
+            state.admission_checks_mut().end_lag();
         }
-        let sync = state.log.needs_sync_after_append(self.partition.load_settings().durability);
+        let sync = state.needs_sync_after_append(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
     }
@@ -133,11 +131,8 @@ impl<'a> FollowerReplica<'a> {
     pub(super) fn take_start(&self, log_start: Offset) -> Result<(), FollowError> {
         let mut state = self.lock()?;
         // The leader deletes only committed records. That applies to this log only if it has been validated.
-        let high_watermark = if state.follower.is_validated_in(self.epoch) {
-            log_start
-        } else {
-            state.commit.high_watermark()
-        };
+        let high_watermark =
+            if state.is_validated_in(self.epoch) { log_start } else { state.high_watermark() };
         state.take_over(high_watermark, log_start).map_err(|fault| self.failed(&mut state, &fault))
     }
 
@@ -151,12 +146,8 @@ impl<'a> FollowerReplica<'a> {
         if start != end || !(0..end).contains(&base) || next <= end {
             return Ok(());
         }
-        state.follower.retract_notice(self.partition.key());
-        let begun = state.log().truncate_fully_and_start_at(base);
-        state.log_was_cut();
-        begun.map_err(|fault| self.failed(&mut state, &fault))?;
-        state.commit.reset_to(base);
-        Ok(())
+        let begun = self.partition.truncate(&mut state, |log| log.truncate_fully_and_start_at(base));
+        begun.map_err(|fault| self.failed(&mut state, &fault))
     }
 
     /// Removes every record from `to` on. Blocks for the disk.
@@ -187,26 +178,19 @@ impl<'a> FollowerReplica<'a> {
         cut: impl FnOnce(&mut Log) -> Result<(), StorageError>,
     ) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        state.follower.retract_notice(self.partition.key());
-        let is_failback = state.diverged_from().is_some();
-        let outcome = cut(state.log());
-        state.log_was_cut();
-        outcome.map_err(|fault| self.failed(&mut state, &fault))?;
-        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
-        if end < state.commit.high_watermark() && !is_failback {
-            let epoch = self.epoch;
+        let (is_failback, high_watermark) = (state.diverged_from().is_some(), state.high_watermark());
+        self.partition.truncate(&mut state, cut).map_err(|fault| self.failed(&mut state, &fault))?;
+        let end = state.log().log_end_offset();
+        if end < high_watermark && !is_failback {
             tracing::warn!(
-                "Truncating {} to offset {end}, below its high watermark {}, to match the leader of epoch {epoch}: acknowledged records are lost",
+                "Truncating {} to offset {end}, below its high watermark {high_watermark}, to match the leader of epoch {}: acknowledged records are lost",
                 self.partition.name(),
-                state.commit.high_watermark()
+                self.epoch
             );
         }
-        state.commit.clamp_to(start..end);
-        assert!(state.commit.high_watermark() <= end, "the high watermark does not outlast its records");
-        assert!(!state.follower.is_validated_in(self.epoch), "a truncated log is validated again");
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         // The leader may have nothing new to send, and waits for what is left to be durable.
-        let sync = state.log.needs_sync(self.partition.load_settings().durability);
+        let sync = state.needs_sync(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);
         Ok(view)
     }
@@ -215,7 +199,7 @@ impl<'a> FollowerReplica<'a> {
     /// known. Blocks for the disk.
     pub(in crate::replica) fn cut_damage(&self, leader_start: Offset) -> Result<(), FollowError> {
         let mut state = self.lock()?;
-        let Some(from) = state.damage.corrupt_from() else { return Ok(()) };
+        let Some(from) = state.corrupt_from() else { return Ok(()) };
         if state.may_elect(self.partition.shared().node_id) {
             return Err(FollowError::NotFollowing);
         }
@@ -228,32 +212,30 @@ impl<'a> FollowerReplica<'a> {
         if state.may_elect(self.partition.shared().node_id) {
             return Err(FollowError::NotFollowing);
         }
-        if state.damage.corrupt_from() != Some(from) {
+        if state.corrupt_from() != Some(from) {
             drop(state);
             return self.cut_damage(leader_start);
         }
         let start = state.log().log_start_offset().max(start);
-        let cut = saved.and_then(|()| state.log().repair().truncate_corrupt(from, start));
-        state.log_was_cut();
+        let truncate = |log: &mut Log| saved.and_then(|()| log.repair().truncate_corrupt(from, start));
+        let cut = self.partition.truncate(&mut state, truncate);
         if let Err(fault) = cut {
             if fault.is_transient() {
                 // What the leader has deleted goes here too, and may make some room. If the disk fails, the next attempt meets that.
-                let high_watermark = state.commit.high_watermark();
+                let high_watermark = state.high_watermark();
                 let _ = state.take_over(high_watermark, leader_start);
                 return Err(FollowError::NoRoom);
             }
             self.partition.went_offline(&mut state, &fault);
             return Err(FollowError::Disk);
         }
-        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
+        let end = state.log().log_end_offset();
         tracing::warn!(
             "Truncated the corrupt replica of {} to offset {end}; fetching the rest from the leader. Until then the \
              truncated records stay in the saved-* files of its directory",
             self.partition.name()
         );
-        state.damage.on_repair();
-        state.admission.on_repair();
-        state.commit.clamp_to(start..end);
+        state.on_repair();
         Ok(())
     }
 
@@ -266,7 +248,7 @@ impl<'a> FollowerReplica<'a> {
     /// Returns `None` if this broker does not follow in this epoch.
     pub(super) fn fetch_state(&self) -> Option<FetchState> {
         let mut state = self.lock().ok()?;
-        let is_validated = state.follower.is_validated_in(self.epoch);
+        let is_validated = state.is_validated_in(self.epoch);
         let log = state.log_if_any()?;
         Some(FetchState { log_start: log.log_start_offset(), synced: log.synced_end_offset(), is_validated })
     }
@@ -308,9 +290,9 @@ fn of_leader(epoch: LeaderEpoch, records: &[u8]) -> &[u8] {
 
 /// The epoch is that of the last record: a leader that never wrote in its epoch has nothing of it to compare.
 fn view(state: &mut State) -> Result<LogView, StorageError> {
-    let high_watermark = state.commit.high_watermark();
+    let high_watermark = state.high_watermark();
     // A source's batches without an epoch precede every local epoch. Truncating them to the high watermark could lose committed ones.
-    let unknown_epoch = state.mirror.state().map(|_| 0);
+    let unknown_epoch = state.mirroring().state().map(|_| 0);
     let log = state.log();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     let last_epoch = if end > start { log.epoch_for_offset(end - 1)?.or(unknown_epoch) } else { None };

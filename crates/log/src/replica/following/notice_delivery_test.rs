@@ -10,8 +10,8 @@ use crate::env::net::BoxFuture;
 use crate::replica::following::assignment::Fetchers;
 use crate::replica::following::followed::FollowerReplica;
 use crate::replica::following::sync_notices::REPEAT_AFTER;
+use crate::replica::integrity::damage::Repair;
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
-use crate::replica::upkeep::damage::Repair;
 use crate::replica::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
     FollowerFetchRequest, SyncedPartition,
@@ -260,7 +260,7 @@ async fn synced_after_reordered_notices() -> Option<Offset> {
     let cluster = Cluster::with_partition(Durability::Replicated, 1);
     cluster.produce(1, "a").await.unwrap();
     cluster
-        .until("the first sync of the new log", |cluster| !cluster.partition(2).lock().log.is_dirty())
+        .until("the first sync of the new log", |cluster| !cluster.partition(2).lock().has_unsynced_records())
         .await;
     cluster.produce_each(1, 1..3).await;
     let broker_epoch = cluster.state.lock().image.brokers().get(2).unwrap().epoch;

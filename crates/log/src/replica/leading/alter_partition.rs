@@ -16,31 +16,26 @@ use crate::types::ErrorCode;
 /// After a request that failed for reasons that may pass.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-impl ReplicaManager {
-    /// Sends changes of in-sync sets to `controller`, and looks from time to time for followers that do not keep up.
-    pub fn start_altering(self: &Arc<Self>, controller: Arc<dyn AlterPartition>) {
-        self.shared.successions.controller.get_or_init(|| Arc::clone(&controller));
-        let changes = Arc::clone(&self.shared.isr_changes);
-        self.env.tasks.spawn("alter partitions", async move {
-            loop {
-                let batch = changes.take();
-                if batch.is_empty() {
-                    changes.added().await;
-                } else if !send(&*controller, &changes, batch).await {
-                    tokio::time::sleep(RETRY_AFTER).await;
-                }
-            }
-        });
-        let manager = Arc::clone(self);
-        self.env.tasks.spawn("in-sync replicas", async move {
-            loop {
-                let every = (manager.shared.lag_ms_max() / 2).max(1) as u64;
-                tokio::time::sleep(Duration::from_millis(every)).await;
-                for topic in manager.topics() {
-                    topic.iter().filter(|it| it.is_responsive()).for_each(Partition::check_followers);
-                }
-            }
-        });
+/// Sends the queued ISR changes to `controller`, for as long as the node runs.
+pub(super) async fn send_changes(controller: Arc<dyn AlterPartition>, changes: Arc<IsrChanges>) {
+    loop {
+        let batch = changes.take();
+        if batch.is_empty() {
+            changes.added().await;
+        } else if !send(&*controller, &changes, batch).await {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+/// Has each leader check its followers twice within `replica.lag.time.max.ms`.
+pub(super) async fn check_followers(replicas: Arc<ReplicaManager>) {
+    loop {
+        let every = (replicas.shared.lag_ms_max() / 2).max(1) as u64;
+        tokio::time::sleep(Duration::from_millis(every)).await;
+        for topic in replicas.topics() {
+            topic.iter().filter(|it| it.is_responsive()).for_each(Partition::check_followers);
+        }
     }
 }
 

@@ -22,38 +22,33 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RECIPIENTS_MAX: usize = 3;
 const NOTICE_BYTES_MAX: usize = 8192;
 
-impl ReplicaManager {
-    #[doc(hidden)]
-    pub fn has_hung_disk(&self) -> bool {
-        self.shared.conditions.hangs.own.borrow().is_some()
-    }
-
-    /// Repeats the notice during each hang, for as long as the node runs.
-    #[doc(hidden)]
-    pub async fn send_hang_notices(self: Arc<Self>, brokers: ToBrokers, publisher: Publisher) {
-        let mut own = self.shared.conditions.hangs.own.subscribe();
-        while own.wait_for(Option::is_some).await.is_ok() {
-            let Some(hang) = own.borrow().clone() else { continue };
-            let mut request = DescribeClusterRequest::default();
-            request.unknown_tagged_fields.insert(HUNG_DISK_TAG, encode(self.node_id, &hang).into());
-            let (next, mut calls) = (Instant::now() + INTERVAL, Vec::new());
-            for id in recipients(&publisher.image(), self.node_id) {
-                calls.push(brokers.call(id, "hung-disk", 0, &request, next));
-            }
-            let _repeated_anyway = join_all(calls).await;
-            sleep_until(next).await;
+/// Repeats the notice during each hang, for as long as the node runs.
+pub(in crate::replica) async fn send_hang_notices(
+    replicas: Arc<ReplicaManager>,
+    brokers: ToBrokers,
+    publisher: Publisher,
+) {
+    let mut own = replicas.shared.conditions.hangs.own.subscribe();
+    while own.wait_for(Option::is_some).await.is_ok() {
+        let Some(hang) = own.borrow().clone() else { continue };
+        let mut request = DescribeClusterRequest::default();
+        request.unknown_tagged_fields.insert(HUNG_DISK_TAG, encode(replicas.node_id, &hang).into());
+        let (next, mut calls) = (Instant::now() + INTERVAL, Vec::new());
+        for id in recipients(&publisher.image(), replicas.node_id) {
+            calls.push(brokers.call(id, "hung-disk", 0, &request, next));
         }
+        let _repeated_anyway = join_all(calls).await;
+        sleep_until(next).await;
     }
+}
 
-    /// Records the notice of a registered broker, and ignores any other.
-    #[doc(hidden)]
-    pub fn on_hang_notice(&self, notice: &[u8], image: &MetadataImage) {
-        if notice.len() <= NOTICE_BYTES_MAX
-            && let Ok((id, hang)) = serde_json::from_slice::<(NodeId, String)>(notice)
-            && image.brokers().get(id).is_some()
-        {
-            self.shared.conditions.hangs.receive(id, hang);
-        }
+/// Records the notice of a registered broker, and ignores any other.
+pub(in crate::replica) fn on_hang_notice(replicas: &ReplicaManager, notice: &[u8], image: &MetadataImage) {
+    if notice.len() <= NOTICE_BYTES_MAX
+        && let Ok((id, hang)) = serde_json::from_slice::<(NodeId, String)>(notice)
+        && image.brokers().get(id).is_some()
+    {
+        replicas.shared.conditions.hangs.receive(id, hang);
     }
 }
 

@@ -22,6 +22,7 @@ use crate::env::{Tasks, shortage};
 use crate::health::Code;
 use crate::metadata::{MetadataImage, Partition as Registration};
 use crate::publish::Publisher;
+use crate::replica::diagnosis::conditions::ConditionCheck;
 use crate::replica::manager::Slot;
 use crate::replica::{Partition, PartitionSettings, ReplicaManager};
 use crate::storage::dir::LogDir;
@@ -148,7 +149,8 @@ impl DiskWatchdog {
     fn report(&self, watches: &mut [DirWatch], hangs: &[Option<Hang>]) {
         for (watch, hang) in watches.iter_mut().zip(hangs) {
             let blocking = hang.filter(|hang| {
-                *hang == Hang::ReadOrWrite || self.replicas.code_of_slow_sync(&watch.dir) == Code::DiskHung
+                *hang == Hang::ReadOrWrite
+                    || ConditionCheck::new(&self.replicas).code_of_slow_sync(&watch.dir) == Code::DiskHung
             });
             let work = self.replicas.shared.dirs.of(&watch.dir);
             let set = |flag: &AtomicBool, hang| {
@@ -289,7 +291,7 @@ impl DiskWatchdog {
         let is_blocked = hang == Hang::ReadOrWrite
             || partition.published_role().is_outdated()
             || partition.is_switching_dirs();
-        let is_behind = || partition.state_lock().try_lock().is_none_or(|state| state.log.is_dirty());
+        let is_behind = || partition.state_lock().try_lock().is_none_or(|state| state.has_unsynced_records());
         // With `replicated` durability no produce waits for an fsync, and a healthy disk may take long over a whole segment.
         let awaits_fsync = || {
             settings.durability == Durability::Fsync

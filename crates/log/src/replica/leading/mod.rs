@@ -12,12 +12,12 @@
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
 mod alter_partition;
+mod api;
 mod confirmations;
 pub(super) mod controller;
 mod cut_off;
 pub mod fetch_session;
 pub(super) mod follower_waits;
-mod handover;
 mod hang_notices;
 mod hung_calls;
 pub(super) mod hung_disk;

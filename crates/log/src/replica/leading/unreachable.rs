@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::probes::Prober;
 use crate::env::Tasks;
-use crate::replica::ReplicaManager;
 use crate::types::{Allowance, Ms, NodeId};
 
 /// Silence is counted in checks, so a pause of this process is not blamed on the followers.
@@ -29,14 +28,6 @@ const UNREACHABLE_AFTER_MS_MIN: Ms = 3000;
 const UNREACHABLE_AFTER_MS_MAX: Ms = 15_000;
 /// An outage that begins this soon after the previous one shows a slow link.
 const RELAPSE_MS: Ms = 10_000;
-
-impl ReplicaManager {
-    /// Records that a message from the follower `node` has arrived.
-    #[doc(hidden)]
-    pub fn note_follower_contact(&self, node: NodeId) {
-        self.shared.isr_changes.contacts.note(node);
-    }
-}
 
 /// For how long one follower has been silent, and for how long it may be.
 struct Silence {

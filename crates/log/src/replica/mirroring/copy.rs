@@ -7,7 +7,7 @@ use parking_lot::MutexGuard;
 use crate::replica::partition::{Partition, State};
 use crate::replica::stats::Traffic;
 use crate::schema::mirror::{AbortedTransaction, TopicState};
-use crate::storage::{MirrorLogError, SourceBatches, WriteMode};
+use crate::storage::{MirrorLogError, SourceBatches};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
 use crate::wire::batch::HEADER_BYTES;
 
@@ -42,7 +42,7 @@ impl<'a> MirrorLog<'a> {
         let mut state = self.lock_for_mirroring()?;
         let leader_epoch = state.leadership().map_err(|_| MirrorLogError::NotLeader)?;
         let has_open_transaction = state.log().mirror_copy().has_open_transaction()?;
-        let (next_offset, high_watermark) = (next_copied_offset(&mut state), state.commit.high_watermark());
+        let (next_offset, high_watermark) = (next_copied_offset(&mut state), state.high_watermark());
         let log = state.log();
         let (log_start, log_end) = (log.log_start_offset(), log.log_end_offset());
         let last_epoch = log.epoch_for_offset(log_end - 1)?.filter(|_| next_offset == log_end);
@@ -95,7 +95,7 @@ impl<'a> MirrorLog<'a> {
             && start == end
         {
             // DeleteRecords has left the log start offset inside this batch.
-            self.partition.truncate_as_leader(&mut state, |log| log.truncate_fully_and_start_at(base))?;
+            self.partition.truncate(&mut state, |log| log.truncate_fully_and_start_at(base))?;
             start_when_committed(&mut state, start);
         }
         self.store(state, batches, leader_epoch, now)
@@ -109,11 +109,7 @@ impl<'a> MirrorLog<'a> {
         epoch_limit: LeaderEpoch,
         now: Ms,
     ) -> Result<u64, MirrorLogError> {
-        let appended = state.log.for_append(WriteMode::Deferred).mirror_copy().append_copied(
-            &mut batches,
-            epoch_limit,
-            now,
-        );
+        let appended = state.log_for_copying().mirror_copy().append_copied(&mut batches, epoch_limit, now);
         // A failed append may have written some of the batches.
         let (bytes, records) = batches.size_below(state.log().log_end_offset());
         if let Err(error) = appended {
@@ -128,7 +124,7 @@ impl<'a> MirrorLog<'a> {
             state.report_append(bytes as i64);
             self.partition.advance(&mut state, &self.partition.rules(&settings));
             let flush_is_due = settings.log.flush_messages < i64::MAX && state.log().sync_due(now);
-            let sync = flush_is_due || state.log.needs_sync_after_append(settings.durability);
+            let sync = flush_is_due || state.needs_sync_after_append(settings.durability);
             self.partition.unlock(state, sync);
         }
         batches.error.map_or(Ok(bytes), Err)
@@ -150,7 +146,7 @@ impl<'a> MirrorLog<'a> {
             return Ok(());
         }
         state
-            .mirror
+            .mirroring_mut()
             .continue_at(if offset < source_end { offset } else { end }, (start == end).then_some(offset));
         if offset < source_end {
             return Ok(());
@@ -196,7 +192,7 @@ impl<'a> MirrorLog<'a> {
 
     fn lock_copying(&self, leader_epoch: LeaderEpoch) -> Result<MutexGuard<'_, State>, MirrorLogError> {
         let state = self.lock_for_mirroring()?;
-        let is_copying = state.mirror.state().is_some_and(TopicState::is_copying);
+        let is_copying = state.mirroring().state().is_some_and(TopicState::is_copying);
         (is_copying && state.leadership_in(Some(leader_epoch)).is_ok())
             .then_some(state)
             .ok_or(MirrorLogError::NotLeader)
@@ -205,7 +201,7 @@ impl<'a> MirrorLog<'a> {
 
 /// The offset after the last batch of the source.
 pub(super) fn copied_end(state: &mut State) -> Result<Offset, MirrorLogError> {
-    let first_local = state.mirror.first_local_epoch();
+    let first_local = state.mirroring().first_local_epoch();
     let log = state.log_if_any().ok_or(MirrorLogError::NotLeader)?;
     let end = first_local.map_or(Ok(None), |epoch| log.end_offset_for_epoch(epoch - 1))?;
     Ok(end.map_or(log.log_end_offset(), |(_, end)| end))
@@ -213,11 +209,11 @@ pub(super) fn copied_end(state: &mut State) -> Result<Offset, MirrorLogError> {
 
 fn next_copied_offset(state: &mut State) -> Offset {
     let log_end = state.log().log_end_offset();
-    state.mirror.next_offset(log_end)
+    state.mirroring().next_offset(log_end)
 }
 
 fn start_when_committed(state: &mut State, offset: Offset) {
-    state.mirror.raise_pending_start(offset);
+    state.mirroring_mut().raise_pending_start(offset);
     state.apply_pending_start();
 }
 

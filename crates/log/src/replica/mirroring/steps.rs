@@ -7,9 +7,9 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 
 use super::copy::{MirrorLog, copied_end};
+use crate::replica::integrity::indexes::IndexRebuilder;
 use crate::replica::leading::leader::Local;
 use crate::replica::partition::{Partition, Role, State};
-use crate::replica::upkeep::indexes::IndexRebuilder;
 use crate::schema::mirror::{AbortedTransaction, MirroredTopic, StepDone, TopicState};
 use crate::storage::{MirrorLogError, SourceBatches};
 use crate::types::{LeaderEpoch, Ms, Offset};
@@ -30,7 +30,7 @@ impl<'a> MirrorSteps<'a> {
         if topic.switch.as_ref().is_none_or(|switch| epoch < switch.first_local_epoch) {
             return Ok(None);
         }
-        let colliding_ids = state.mirror.colliding_ids();
+        let colliding_ids = state.mirroring().colliding_ids();
         let markers = state.log().mirror_copy().sealing_markers(colliding_ids, epoch, now)?;
         if !markers.is_empty() {
             return MirrorLog::new(self.partition)
@@ -66,10 +66,9 @@ impl<'a> MirrorSteps<'a> {
     pub(in crate::replica) fn truncate_mirror(&self) -> Result<Option<StepDone>, MirrorLogError> {
         let (mut state, topic, _) = self.lock_in(TopicState::Truncating)?;
         if let Some(offset) = state.diverged_from() {
-            self.partition.truncate_as_leader(&mut state, |log| {
-                log.mirror_copy().truncate_diverged_as_leader(offset)
-            })?;
-            let sync = state.log.is_dirty();
+            self.partition
+                .truncate(&mut state, |log| log.mirror_copy().truncate_diverged_as_leader(offset))?;
+            let sync = state.has_unsynced_records();
             self.partition.unlock(state, sync);
             return Ok(None);
         }

@@ -7,7 +7,7 @@ use super::{FollowerRead, Partition, PartitionRead, Read, Role, State};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
 use crate::replica::state::{FirstBatches, OffsetLookups, PartitionChange};
-use crate::storage::{Log, StorageError};
+use crate::storage::StorageError;
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -350,27 +350,5 @@ impl Partition {
             Role::Leader(leader) => Some(leader.isr().to_vec()),
             Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
         }
-    }
-
-    /// Truncates within a leader epoch. Each follower finds the divergence with its next fetch. Blocks.
-    pub(in crate::replica) fn truncate_as_leader(
-        &self,
-        state: &mut State,
-        truncate: impl FnOnce(&mut Log) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        let truncated = truncate(state.log());
-        state.log_was_cut();
-        state.wake_followers();
-        let (start, end) = (state.log().log_start_offset(), state.log().log_end_offset());
-        state.commit.clamp_to(start..end);
-        if let Role::Leader(leader) = &mut state.role {
-            leader.on_truncation(end, self.shared.now());
-        }
-        if let Err(fault) = &truncated
-            && state.log().is_offline()
-        {
-            self.went_offline(state, fault);
-        }
-        truncated
     }
 }

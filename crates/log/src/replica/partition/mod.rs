@@ -1,14 +1,16 @@
 //! One partition on this broker: its role, its log and its high watermark.
 //!
 //! This file has the partition's identity, lock and lifetime. `leading` has its roles and the ISR, `append` the way of a record to the high
-//! watermark, and `read` the fetches. Everything that must stay consistent is in [`State`], behind one lock. Syncs run outside of it, but
-//! writes do not: `lock` handles those that hang.
+//! watermark, and `read` the fetches. Everything that must stay consistent is in [`State`], behind one lock, with fields that are private
+//! to this module. Syncs run outside of the lock, but writes do not: `lock` handles those that hang.
 //!
 //! Other features, such as repair, tiering and mirroring, are types that borrow a partition. It calls them only through
 //! [`super::shared::PartitionHooks`].
 
+mod access;
 mod append;
 mod append_types;
+mod high_watermark;
 mod leading;
 mod lock;
 mod read;
@@ -26,14 +28,14 @@ use tokio::sync::futures::Notified;
 use tokio::time::timeout;
 
 use self::lock::PartitionLock;
+use super::election::deferred_elections::DeferredElection;
+use super::log_dirs::move_state::Move;
 use super::roles::QueuePlace;
 use super::settings::PartitionSettings;
 use super::shared::{DirQueues, DirWork, Shared};
 use super::state::{CommittedOffsets, PublishedOffsets, PublishedRole, SchemaRules};
 use super::stats::TopicTraffic;
 use super::tiering::RemoteLog;
-use super::upkeep::deferred_elections::DeferredElection;
-use super::upkeep::move_state::Move;
 use crate::config::topic::Durability;
 use crate::env::block_in_place;
 use crate::metadata::MetadataImage;
@@ -262,6 +264,36 @@ impl Partition {
         state.moving.cancel();
         state.end_waits(error);
         state
+    }
+
+    /// Removes records from the end of the log, or all of them, with `truncate`. Every truncation goes through here. Blocks.
+    ///
+    /// A leader truncates within its epoch: each follower finds the divergence with its next fetch.
+    pub(super) fn truncate(
+        &self,
+        state: &mut State,
+        truncate: impl FnOnce(&mut Log) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        state.invalidate();
+        let truncated = truncate(state.log());
+        // A truncation that fails may have removed some of the records.
+        state.report_change_to_consumers();
+        state.fit_high_watermark_to_log();
+        let log = state.log.expect_open();
+        let (end, is_offline) = (log.log_end_offset(), log.is_offline());
+        if let Some(moving) = state.moving.current() {
+            moving.log_was_cut(log.end_in_common());
+        }
+        if matches!(state.role, Role::Leader(_)) {
+            state.wake_followers();
+        }
+        if let Role::Leader(leader) = &mut state.role {
+            leader.on_truncation(end, self.shared.now());
+            if let (Err(fault), true) = (&truncated, is_offline) {
+                self.went_offline(state, fault);
+            }
+        }
+        truncated
     }
 
     pub(super) fn went_offline(&self, state: &mut State, fault: &StorageError) {

@@ -282,7 +282,7 @@ impl State {
             {
                 check_epoch(read.current_leader_epoch, epoch)
             }
-            // A newly elected leader restores what its recovery truncated: see `upkeep::tail_recovery`.
+            // A newly elected leader restores what its recovery truncated: see `election::tail_recovery`.
             Role::NotLeader { leader, epoch }
                 if epoch == read.current_leader_epoch
                     && read.follower.is_some_and(|it| it.node == leader) =>

@@ -3,40 +3,38 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
-use super::{AppendError, Isolation, fault_code};
+use super::{AppendError, fault_code};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::Leader;
+use crate::replica::log_dirs::move_state::MoveSlot;
 use crate::replica::state::{
     Admission, CommitState, Damage, FirstBatches, FollowerState, LeaderState, LocalLog, MirrorState,
     OffsetLookups, PartitionChange, Rebuild, RemovalState, SessionNews,
 };
-use crate::replica::upkeep::move_state::MoveSlot;
 use crate::schema::mirror::TopicState;
-use crate::storage::{Log, ReadError, StorageError};
+use crate::storage::Log;
 use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, TopicId};
 
-/// Each part keeps its own invariants. Only the partition changes the role and the registration.
+/// Each part keeps its own invariants. Features reach the parts only through methods, most of which are in `access`.
 pub(in crate::replica) struct State {
     pub(super) role: Role,
     /// The partition's metadata that its role follows. `None` until it has been given a role.
     pub(super) registration: Option<Arc<Registration>>,
     pub(super) leader: LeaderState,
-    pub(in crate::replica) log: LocalLog,
-    pub(in crate::replica) commit: CommitState,
-    pub(in crate::replica) follower: FollowerState,
-    pub(in crate::replica) mirror: MirrorState,
-    pub(in crate::replica) offset_lookups: OffsetLookups,
-    pub(in crate::replica) first_batches: FirstBatches,
-    pub(in crate::replica) damage: Damage,
-    pub(in crate::replica) admission: Admission,
-    pub(in crate::replica) removal: RemovalState,
+    pub(super) log: LocalLog,
+    pub(super) commit: CommitState,
+    pub(super) follower: FollowerState,
+    pub(super) mirror: MirrorState,
+    pub(super) offset_lookups: OffsetLookups,
+    pub(super) first_batches: FirstBatches,
+    pub(super) damage: Damage,
+    pub(super) admission: Admission,
+    pub(super) removal: RemovalState,
     /// The transaction indexes, without which committed records cannot be read.
-    pub(in crate::replica) txn_index: Rebuild,
+    pub(super) txn_index: Rebuild,
     /// The offset and time indexes of closed segments.
-    pub(in crate::replica) index: Rebuild,
-    pub(in crate::replica) moving: MoveSlot,
+    pub(super) index: Rebuild,
+    pub(super) moving: MoveSlot,
     #[cfg(any(test, feature = "sim"))]
     pub(super) read_count: usize,
 }
@@ -190,17 +188,6 @@ impl State {
         self.log.get_mut()
     }
 
-    /// To be called whenever records were cut off the end of the log, or all of them removed.
-    pub(in crate::replica) fn log_was_cut(&mut self) {
-        self.follower.invalidate();
-        self.commit.consumers().report_change();
-        let Some(log) = self.log.get() else { return };
-        self.commit.on_truncation(log.log_start_offset()..log.log_end_offset());
-        if let Some(moving) = self.moving.current() {
-            moving.log_was_cut(log.end_in_common());
-        }
-    }
-
     /// The log, unless it is being moved: its segments must not be compacted then.
     pub(in crate::replica) fn log_to_clean(&mut self) -> Option<&mut Log> {
         if self.moving.current().is_some() { None } else { self.log_if_any() }
@@ -325,89 +312,6 @@ impl State {
         self.mirror.state().is_some_and(|state| {
             state.is_copying() || matches!(state, TopicState::Paused | TopicState::Failed)
         }) && offset > self.log().log_end_offset()
-    }
-}
-
-// The high watermark.
-impl State {
-    /// That the high watermark has reached the start of this leader's epoch: else `OFFSET_NOT_AVAILABLE`, since readers may
-    /// have seen more of the leader before (KIP-207). After a crash, an only replica is behind too until it has synced its log.
-    pub(in crate::replica) fn check_caught_up(&self) -> Result<(), ErrorCode> {
-        self.check_log_online()?;
-        match &self.role {
-            Role::Leader(leader) if self.commit.high_watermark() < leader.epoch_start() => {
-                Err(ErrorCode::OffsetNotAvailable)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// The offset before which everything may be read.
-    pub(in crate::replica) fn readable_end(&mut self, isolation: Isolation) -> Result<Offset, ErrorCode> {
-        match isolation {
-            Isolation::ReadUncommitted => self.check_log_online().map(|()| self.commit.high_watermark()),
-            Isolation::ReadCommitted => {
-                let high_watermark = self.commit.high_watermark();
-                let log = self.log();
-                let settled = log.settle(high_watermark);
-                settled.and_then(|()| log.last_stable_offset(high_watermark)).map_err(fault_code)
-            }
-        }
-    }
-
-    pub(in crate::replica) fn watch_high_watermark(&mut self) -> watch::Receiver<Offset> {
-        if !matches!(self.role, Role::Leader(_)) {
-            return watch::channel(self.commit.high_watermark()).1;
-        }
-        self.commit.subscribe()
-    }
-
-    /// Produces that it passes end with `failed`, if set.
-    pub(super) fn advance_high_watermark(&mut self, to: Offset, failed: Option<ErrorCode>) {
-        if to <= self.commit.high_watermark() {
-            return;
-        }
-        self.report_change(PartitionChange::Routine);
-        let ends_transaction = self.log().on_high_watermark(to);
-        let log_end = self.log().log_end_offset();
-        // A log is opened on first use, and may then turn out shorter than its checkpoint.
-        if to <= log_end || !self.log().is_offline() {
-            self.commit.advance(to, log_end, ends_transaction, failed);
-        }
-    }
-
-    /// Adopts the leader's high watermark and log start offset, as far as this log reaches. A new leader may report a lower high watermark,
-    /// which is ignored: committed records stay committed.
-    pub(in crate::replica) fn take_over(
-        &mut self,
-        high_watermark: Offset,
-        log_start: Offset,
-    ) -> Result<(), StorageError> {
-        let (start, end) = (self.log().log_start_offset(), self.log().log_end_offset());
-        let to = self.follower.on_leader_high_watermark(high_watermark, end);
-        // Consumers may be reading here (KIP-392).
-        self.advance_high_watermark(to, None);
-        let log_start = log_start.min(self.commit.high_watermark());
-        if log_start > start {
-            self.commit.consumers().report_change();
-            match self.log().advance_log_start_offset(log_start) {
-                // Bounded by the end of the log, so it is in range.
-                Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => {}
-                Err(ReadError::Fault(fault)) => return Err(fault),
-            }
-        }
-        Ok(())
-    }
-
-    /// Raises the log start offset of a mirrored log to the source's, once the high watermark has reached it.
-    pub(in crate::replica) fn apply_pending_start(&mut self) {
-        let Some(start) = self.mirror.pending_start() else { return };
-        // The next append or read reports a failure of the log.
-        if start <= self.commit.high_watermark()
-            && matches!(self.log().advance_log_start_offset(start), Ok(true))
-        {
-            self.on_log_start_raised();
-        }
     }
 }
 

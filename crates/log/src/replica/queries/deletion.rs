@@ -121,8 +121,8 @@ impl<'a> RecordDeletion<'a> {
             return Err(ErrorCode::PolicyViolation);
         }
         state.check_log_online()?;
-        let to = if before == -1 { state.commit.high_watermark() } else { before };
-        if to < 0 || to > state.commit.high_watermark() {
+        let to = if before == -1 { state.high_watermark() } else { before };
+        if to < 0 || to > state.high_watermark() {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         state.log().advance_log_start_offset(to).map_err(read_error_code)?;

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::env::disk::read_exact_at;
+use crate::replica::integrity::damage::Repair;
+use crate::replica::integrity::verification::Verifier;
 use crate::replica::partition::{
     Isolation, Partition, Role, fault_code, read_error_code, verified_read_error_code,
 };
 use crate::replica::tiering::TieredPartition;
-use crate::replica::upkeep::damage::Repair;
-use crate::replica::upkeep::verification::Verifier;
 use crate::storage::producer_state::ProducerEntry;
 use crate::storage::{FileSlice, Integrity, Log, LogRead, WaitsFor, first_damage};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
@@ -84,7 +84,7 @@ impl<'a> LogReader<'a> {
             Verifier::new(self.partition).warm(offset, Isolation::ReadUncommitted);
             let slice = {
                 let mut state = self.partition.lock_for_request().ok()?;
-                let upto = state.commit.high_watermark();
+                let upto = state.high_watermark();
                 let log = state.log_if_any()?;
                 let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;
                 log.read_with(from, 1, upto, true, WaitsFor::Disk).ok()?.slice?

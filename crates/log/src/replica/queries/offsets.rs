@@ -101,7 +101,7 @@ impl<'a> OffsetFinder<'a> {
             let Ok(mut state) = self.partition.lock_for_request() else { return };
             let end = state.log_if_any().map_or(0, |log| log.log_end_offset());
             // An offline log is never synced, so its high watermark stays behind.
-            if end <= state.commit.high_watermark()
+            if end <= state.high_watermark()
                 || state.check_log_online().is_err()
                 || !self.waits_for_own_disk(&state, end)
             {
@@ -180,7 +180,7 @@ impl<'a> OffsetFinder<'a> {
                 asker.check_caught_up(&state)?;
                 let offset = asker.end(&mut state, isolation)?;
                 // Clients treat records whose epoch is below that of their position as outdated.
-                let epoch = match state.mirror.is_copy() {
+                let epoch = match state.mirroring().is_copy() {
                     true => state.log().epoch_for_offset(offset - 1).map_err(fault_code)?.unwrap_or(-1),
                     false => leader_epoch,
                 };
@@ -229,7 +229,7 @@ impl<'a> OffsetFinder<'a> {
 
     pub(in crate::replica) fn record_offset_lookup(&self, client: i64, offset: Offset) {
         if let Ok(mut state) = self.partition.lock_for_request() {
-            state.offset_lookups.record(client, offset, self.shared.now());
+            state.lookups().record(client, offset, self.shared.now());
         }
     }
 
@@ -238,7 +238,7 @@ impl<'a> OffsetFinder<'a> {
         self.partition
             .lock_for_request()
             .ok()?
-            .offset_lookups
+            .lookups()
             .lowest_since(client, self.shared.now().saturating_sub(within_ms))
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::replica::election::role_change::RoleChange;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
-use crate::replica::upkeep::role_change::RoleChange;
 use crate::types::{ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
 /// The longest pause between two checks.

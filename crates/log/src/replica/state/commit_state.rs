@@ -70,11 +70,6 @@ impl CommitState {
         }
     }
 
-    /// Sets the high watermark of a log that now starts at another offset. No request completes.
-    pub(in crate::replica) fn reset_to(&mut self, offset: Offset) {
-        self.high_watermark = offset;
-    }
-
     /// Limits the high watermark to the offsets in `log`. No request completes.
     pub(in crate::replica) fn clamp_to(&mut self, log: Range<Offset>) {
         self.high_watermark = clamp(self.high_watermark, &log);

@@ -43,6 +43,10 @@ impl LeaderState {
         }
     }
 
+    pub(in crate::replica) fn key(&self) -> (TopicId, PartitionIndex) {
+        self.key
+    }
+
     /// The metadata offset that earlier leaders have to reach before this one serves clients, or -1 if there were none.
     pub(in crate::replica) fn led_since(&self) -> Offset {
         self.led_since

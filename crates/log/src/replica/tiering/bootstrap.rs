@@ -64,8 +64,6 @@ pub(in crate::replica) fn restart_at(
         if let Some(remote) = partition.remote() {
             remote.state.lock().is_covered = false;
         }
-        // Only committed records are uploaded.
-        partition.lock().commit.reset_to(offset);
     }
     Ok(view)
 }

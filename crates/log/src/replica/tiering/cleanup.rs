@@ -316,7 +316,7 @@ fn unless_moving<T: Default>(
     act: impl FnOnce(&mut Log) -> Result<T, StorageError>,
 ) -> Result<T, TieringError> {
     let mut state = partition.lock();
-    if state.moving.current().is_some() {
+    if state.current_move().is_some() {
         return Ok(T::default());
     }
     Ok(act(state.log_if_any().ok_or(TieringError::Superseded)?)?)

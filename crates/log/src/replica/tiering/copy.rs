@@ -6,9 +6,9 @@ use super::remote_log::RemoteLog;
 use super::tiered_partition::{TieredPartition, wait_for_quota};
 use super::{Activity, TieringError};
 use crate::config::remote_storage::TopicTiering;
+use crate::replica::integrity::indexes::IndexRebuilder;
+use crate::replica::integrity::verification::verify_after;
 use crate::replica::partition::Partition;
-use crate::replica::upkeep::indexes::IndexRebuilder;
-use crate::replica::upkeep::verification::verify_after;
 use crate::storage::ExportJob;
 use crate::storage::leader_epochs::EpochEntry;
 use crate::storage::{LocalSegment, SegmentExport, StorageError};
@@ -79,7 +79,7 @@ async fn copy_next(remote: &Arc<RemoteLog>, partition: &Arc<Partition>) -> Resul
         return Ok(false);
     };
     // No lineage would match the segment, so it would be uploaded again and again.
-    if export.epochs.latest().is_none() && partition.lock().mirror.state().is_some() {
+    if export.epochs.latest().is_none() && partition.lock().mirroring().state().is_some() {
         return Err(TieringError::NoEpochs(export.base));
     }
     let store = &remote.tiering.backend()?.store;

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::remote_log::{LocalState, RemoteLog};
 use super::tiered_partition::TieredPartition;
 use super::{Activity, TieringError};
+use crate::replica::integrity::damage::Repair;
 use crate::replica::partition::Partition;
-use crate::replica::upkeep::damage::Repair;
 use crate::replica::{Asked, LeaderEndpoint};
 use crate::schema::messages::remote_log::LocalStartRequest;
 use crate::tiered::View;
@@ -117,7 +117,7 @@ impl<'a> Coverage<'a> {
 pub(super) fn start_repair(partition: &Arc<Partition>, offset: Offset, complete: NodeId) {
     let mut state = partition.lock();
     let is_missing = state.log_if_any().is_some_and(|log| log.is_remote(offset).unwrap_or(false));
-    if is_missing && !state.damage.is_known() {
+    if is_missing && !state.is_corrupt() {
         let name = partition.name();
         tracing::error!(
             "Offset {offset} of {name} is neither on this broker nor in remote storage, but broker {complete} has it"

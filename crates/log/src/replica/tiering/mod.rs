@@ -21,6 +21,7 @@ mod prepared_reads;
 mod read_budget;
 mod reads;
 mod remote_log;
+mod report;
 mod status;
 mod strays;
 mod tasks;
@@ -46,13 +47,17 @@ use crate::types::{ErrorCode, Ms};
 
 pub(super) use coverage::Coverage;
 pub(super) use holds::tiering_holds;
+pub(super) use local_start::local_start;
 pub use lookup::TierOffset;
 pub(super) use lookup::TieredLookup;
 pub(crate) use prepared_reads::PendingRead;
 pub(super) use prepared_reads::RemoteRead;
 pub(super) use reads::RemoteFetch;
 pub(super) use remote_log::RemoteLog;
+pub(super) use report::TieringReport;
+pub(super) use status::TieringStatus;
 pub use status::{Activity, TopicTieringStatus};
+pub(super) use tasks::{TieringTasks, topic_tiering};
 pub(super) use tiered_partition::TieredPartition;
 
 /// The cache releases what has not been read for so long.

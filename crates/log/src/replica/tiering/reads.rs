@@ -15,8 +15,8 @@ use super::read_budget::READ_BYTES_MAX;
 use super::remote_log::{LocalState, RemoteLog};
 use super::tiered_partition::{TieredPartition, wait_for_quota};
 use super::{Activity, TieringError};
+use crate::replica::integrity::indexes::IndexRebuilder;
 use crate::replica::partition::{Isolation, Partition, Read};
-use crate::replica::upkeep::indexes::IndexRebuilder;
 use crate::storage::AbortedTxn;
 use crate::tiered::{Piece, RemoteBatches, RemoteError, RemoteReader, View};
 use crate::types::{ErrorCode, LeaderEpoch, Offset};
@@ -114,7 +114,7 @@ async fn prepare(
         sleep_until(started + tiering.settings().fetch_wait).await;
     }
     let taken = remote.prepared.complete(key, result);
-    partition.lock().commit.consumers().wake_all();
+    partition.lock().wake_consumers();
     let budget = &tiering.read_budget;
     for _ in 0..KEPT_SECONDS {
         tokio::select! {

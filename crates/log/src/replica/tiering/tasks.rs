@@ -1,80 +1,73 @@
-//! Starts the periodic tasks of tiered storage, and reports their state.
+//! Starts the periodic tasks of tiered storage.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::coverage::{Coverage, check, start_repair};
-use super::status::{Activity, PartitionGauges, TieringStatus, TopicTieringStatus};
+use super::status::Activity;
 use super::{DirPools, Tiering, TieringError};
 use crate::config::internal_topics::is_always_false;
 use crate::config::remote_storage::TopicTiering;
-use crate::health::{Code, Conditions};
 use crate::metadata::{ConfigResource, MetadataImage};
+use crate::replica::compaction::peers::SLOT;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role};
-use crate::replica::upkeep::peers::SLOT;
 use crate::tiered::{Limit, PartitionKey};
 use crate::types::{NodeId, Offset};
 
 /// The pause before the first check. It grows to the task interval.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
-impl ReplicaManager {
-    /// Call this before any metadata is applied.
-    #[doc(hidden)]
-    pub fn set_tiering(&self, mut tiering: Tiering) {
+/// The periodic tasks of a broker that has a store.
+pub(in crate::replica) struct TieringTasks {
+    replicas: Arc<ReplicaManager>,
+    tiering: Arc<Tiering>,
+}
+
+impl TieringTasks {
+    /// Gives the broker its tiering, with a set of pools for each log directory.
+    pub(in crate::replica) fn install(replicas: &ReplicaManager, mut tiering: Tiering) {
         let pools =
             || DirPools { copiers: Limit::new(1), upload_buffers: Limit::new(1), cleaners: Limit::new(1) };
-        tiering.pools.resize_with(self.shared.dirs.len(), pools);
+        tiering.pools.resize_with(replicas.shared.dirs.len(), pools);
         tiering.configure(&tiering.layers.load(), 0);
-        self.shared.tiering.get_or_init(|| Arc::new(tiering));
+        replicas.shared.tiering.get_or_init(|| Arc::new(tiering));
     }
 
-    #[doc(hidden)]
-    pub fn tiering(&self) -> Option<&Arc<Tiering>> {
-        self.shared.tiering.get()
-    }
-
-    pub(in crate::replica) fn topic_tiering(&self, image: &MetadataImage, topic: &str) -> TopicTiering {
-        let own = || image.configs().props(&ConfigResource::topic(topic));
-        let tiering = self.tiering().filter(|_| !is_always_false(topic, "remote.storage.enable"));
-        tiering.map(|tiering| TopicTiering::new(&tiering.layers.load(), &own())).unwrap_or_default()
-    }
-
-    /// Starts the periodic tasks, if the broker has a store.
-    #[doc(hidden)]
-    pub fn start_tiering(self: &Arc<Self>) {
-        let Some(tiering) = self.tiering().filter(|it| it.backend.is_ok()).cloned() else { return };
-        self.env.tasks.spawn("remote storage probe", Arc::clone(&tiering).watch_store());
-        for dir in 0..self.shared.dirs.len() {
-            self.env
-                .tasks
-                .spawn("remote log coverage", Arc::clone(self).watch_coverage(Arc::clone(&tiering), dir));
+    /// Does nothing unless the broker has a store.
+    pub(in crate::replica) fn start(replicas: &Arc<ReplicaManager>) {
+        let Some(tiering) = replicas.shared.tiering.get().filter(|it| it.backend.is_ok()) else { return };
+        let this = || TieringTasks { replicas: Arc::clone(replicas), tiering: Arc::clone(tiering) };
+        let tasks = &replicas.env.tasks;
+        tasks.spawn("remote storage probe", Arc::clone(tiering).watch_store());
+        for dir in 0..replicas.shared.dirs.len() {
+            tasks.spawn("remote log coverage", this().watch_coverage(dir));
         }
-        let replicas = Arc::clone(self);
-        self.env.tasks.spawn("remote log manager", async move {
-            loop {
-                sleep(tiering.settings().interval).await;
-                for topic in replicas.topics() {
-                    topic.iter().for_each(start_tiering_tasks);
-                }
-                tiering.monitor.retain_topics(|id| replicas.topic_by_id(id).is_some());
+        tasks.spawn("remote log manager", this().run());
+    }
+
+    async fn run(self) {
+        loop {
+            sleep(self.tiering.settings().interval).await;
+            for topic in self.replicas.topics() {
+                topic.iter().for_each(start_tiering_tasks);
             }
-        });
+            self.tiering.monitor.retain_topics(|id| self.replicas.topic_by_id(id).is_some());
+        }
     }
 
     /// Checks each tiered replica of the log directory at index `dir` until it is found complete.
-    async fn watch_coverage(self: Arc<Self>, tiering: Arc<Tiering>, dir: usize) {
+    async fn watch_coverage(self, dir: usize) {
+        let tiering = &self.tiering;
         let (mut pause, mut with_gap) = (PAUSE_MIN, BTreeSet::<Arc<PartitionKey>>::new());
         loop {
             sleep(pause).await;
             pause = (pause + pause / 4).min(tiering.settings().interval).max(PAUSE_MIN);
             let (mut unchecked, had_gap) = (Vec::new(), std::mem::take(&mut with_gap));
-            for topic in self.topics() {
+            for topic in self.replicas.topics() {
                 unchecked.extend(topic.iter().filter(|it| it.dir_work().index == dir).filter_map(
                     |partition| {
                         let remote = partition.enabled_remote()?;
@@ -108,15 +101,15 @@ impl ReplicaManager {
             let state = partition.lock();
             let registration = state.registration()?;
             // A replica reports only where its log starts. It ends above the gap if this log is a prefix of the leader's.
-            let is_prefix = registration.leader == self.node_id
-                || state.follower.is_validated_in(registration.leader_epoch);
+            let is_prefix = registration.leader == self.replicas.node_id
+                || state.is_validated_in(registration.leader_epoch);
             is_prefix.then(|| registration.isr.to_vec())?
         };
         for node in isr {
-            if node == self.node_id {
+            if node == self.replicas.node_id {
                 continue;
             }
-            let endpoint = self.fetchers.get()?.endpoint(node, SLOT);
+            let endpoint = self.replicas.fetchers.get()?.endpoint(node, SLOT);
             if Coverage::new(partition).local_start_on(&*endpoint).await.is_some_and(|start| start <= offset)
             {
                 return Some(node);
@@ -124,54 +117,16 @@ impl ReplicaManager {
         }
         None
     }
+}
 
-    /// What is wrong with tiered storage on this broker, if anything.
-    #[doc(hidden)]
-    pub fn tiering_problem(&self) -> Option<String> {
-        let tiering = self.tiering()?;
-        if let Err(why) = &tiering.backend {
-            let has_topics =
-                || self.topics().iter().any(|topic| topic.iter().next().is_some_and(|it| it.is_tiered()));
-            let is_needed =
-                tiering.is_enabled || (tiering.has_topics.load(Ordering::Relaxed) && has_topics());
-            return is_needed.then(|| format!("Tiered storage cannot run: {why}"));
-        }
-        tiering.first_problem(|key| {
-            self.topic_by_id(key.topic_id).is_some_and(|topic| topic.partition(key.partition).is_ok())
-        })
-    }
-
-    pub(in crate::replica) fn add_tiering_conditions(&self, conditions: &mut Conditions) {
-        let Some(tiering) = self.tiering() else { return };
-        // This call also drops the failures that have expired.
-        if let Some(problem) = self.tiering_problem() {
-            conditions.add(Code::RemoteStorageFailed, &problem);
-        }
-        tiering.add_object_conditions(conditions);
-    }
-
-    /// `None` unless tiered storage is on, or a topic needs it.
-    #[doc(hidden)]
-    pub fn tiering_status(&self) -> Option<TieringStatus> {
-        let tiering = self.tiering().filter(|it| it.is_enabled || it.has_topics.load(Ordering::Relaxed))?;
-        let mut topics = Vec::new();
-        for topic in self.topics() {
-            let mut remotes = topic.iter().filter_map(|partition| partition.remote()).peekable();
-            let Some(counters) = remotes.peek().map(|first| Arc::clone(&first.counters)) else { continue };
-            let gauges = remotes.map(|remote| remote.state.lock().gauges).fold(
-                PartitionGauges::default(),
-                |sum, it| PartitionGauges {
-                    copy_lag_bytes: sum.copy_lag_bytes + it.copy_lag_bytes,
-                    copy_lag_segments: sum.copy_lag_segments + it.copy_lag_segments,
-                    remote_bytes: sum.remote_bytes + it.remote_bytes,
-                },
-            );
-            topics.push(TopicTieringStatus { topic: Arc::clone(&topic.name), counters, gauges });
-        }
-        topics.sort_by(|a, b| a.topic.cmp(&b.topic));
-        let cache_bytes = tiering.backend.as_ref().map_or(0, |backend| backend.reader.cached_bytes());
-        Some(TieringStatus { is_healthy: self.tiering_problem().is_none(), cache_bytes, topics })
-    }
+pub(in crate::replica) fn topic_tiering(
+    replicas: &ReplicaManager,
+    image: &MetadataImage,
+    topic: &str,
+) -> TopicTiering {
+    let own = || image.configs().props(&ConfigResource::topic(topic));
+    let tiering = replicas.shared.tiering.get().filter(|_| !is_always_false(topic, "remote.storage.enable"));
+    tiering.map(|tiering| TopicTiering::new(&tiering.layers.load(), &own())).unwrap_or_default()
 }
 
 /// A slow upload must not delay the eviction of earlier segments, so the two tasks are independent.

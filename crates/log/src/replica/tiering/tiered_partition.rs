@@ -61,7 +61,7 @@ impl<'a> TieredPartition<'a> {
                         self.partition.name()
                     );
                 }
-                state.commit.clamp_to(log_start..Offset::MAX);
+                state.fit_high_watermark_to_log();
                 state.wake_fetches();
             }
             Err(fault) => {
@@ -89,7 +89,7 @@ impl<'a> TieredPartition<'a> {
             .leadership()
             .ok()
             .filter(|_| self.partition.check_lease(&state).is_ok() && state.diverged_from().is_none());
-        let high_watermark = state.commit.high_watermark();
+        let high_watermark = state.high_watermark();
         let log = state.log_if_any().filter(|log| !log.is_offline()).ok_or(TieringError::Superseded)?;
         Ok(LocalState {
             leader_epoch,
@@ -107,7 +107,7 @@ impl<'a> TieredPartition<'a> {
     ) -> Result<T, TieringError> {
         let mut state = self.partition.lock();
         // Remote retention may advance the log start offset.
-        state.commit.consumers().report_change();
+        state.report_change_to_consumers();
         let log = state.log_if_any().filter(|log| log.is_tiered() && !log.is_offline());
         Ok(act(log.ok_or(TieringError::Superseded)?)?)
     }
