@@ -436,7 +436,11 @@ impl Node {
         if hands_over && let Some(life) = &mut self.life {
             tokio::select! {
                 biased;
-                () = life.leave(Instant::now() + STOP_LEADING) => {}
+                may_stop = life.leave(Instant::now() + STOP_LEADING) => {
+                    if may_stop {
+                        leadership::until_handed_over(&self.broker).await;
+                    }
+                }
                 () = until_last(self.quorum.publisher(), self.broker.config.node_id) => {}
             }
             // From here on its listeners refuse, by which others know that it is gone.

@@ -13,8 +13,12 @@ pub const KRAFT_VERSION: &str = "kraft.version";
 /// Nodes that can validate records against the schema registry register with this feature. Its level stays 0.
 pub const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
 
+/// Brokers that confirm a reassignment before the controller removes replicas register with this feature. Its level stays 0.
+pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.version";
+
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 3] = [mirrors::FEATURE, SCHEMA_VALIDATION, deleted_topics::FEATURE];
+pub const PRIVATE_FEATURES: [&str; 4] =
+    [mirrors::FEATURE, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION, deleted_topics::FEATURE];
 
 /// A feature and its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

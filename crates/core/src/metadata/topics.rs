@@ -102,10 +102,30 @@ impl Partition {
         self.replicas.first().copied().unwrap_or(NO_LEADER)
     }
 
+    /// The number of replicas, without those that a reassignment is adding.
+    #[doc(hidden)]
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding.len())
+    }
+
+    /// The size of the ISR that `min.insync.replicas` requires of this partition.
+    #[doc(hidden)]
+    pub fn effective_min_isr(&self, min_insync_replicas: usize) -> usize {
+        effective_min_isr(min_insync_replicas, self.replication_factor())
+    }
+
     /// True while replicas are being added or removed.
     pub fn is_reassigning(&self) -> bool {
         !self.removing.is_empty() || !self.adding.is_empty()
     }
+}
+
+/// `min.insync.replicas`, capped at the replication factor. The leader and the controller must agree on it, so that the leader has
+/// stopped acknowledging before a replica outside the ISR becomes eligible (KIP-966).
+///
+/// Replicas that are being added do not count. They would block writes until they have copied the whole log.
+pub fn effective_min_isr(min_insync_replicas: usize, replication_factor: usize) -> usize {
+    min_insync_replicas.min(replication_factor).max(1)
 }
 
 impl Topic {

@@ -51,6 +51,8 @@ pub const HUNG_DISK_TAG: i32 = 10_003;
 pub const EXIT_NOTICE_TAG: i32 = 10_004;
 /// In a request, partitions of compacted topics. In the response, how far the broker has compacted each. Both are JSON.
 pub const COMPACTION_REPORT_TAG: i32 = 10_005;
+/// In a request and in its response, how long the syncs of the sender's log directories take, as JSON.
+pub const SYNC_LATENCY_TAG: i32 = 10_006;
 
 /// A copy of `text`, as messages of the wire have it.
 pub fn text(text: &str) -> StrBytes {

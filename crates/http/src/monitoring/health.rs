@@ -115,7 +115,7 @@ fn classify<const N: usize>(
         let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name))).get(KEY);
         let min_isr = own.and_then(|value| value.trim().parse().ok()).unwrap_or(default);
         for (index, partition) in topic.iter() {
-            let applies = classify(partition, min_isr.min(partition.replicas.len()));
+            let applies = classify(partition, partition.effective_min_isr(min_isr));
             for (class, _) in classes.iter_mut().zip(applies).filter(|(_, applies)| *applies) {
                 class.count += 1;
                 class

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::integrity::admission::AdmissionCheck;
 use super::integrity::damage::Repair;
 use super::integrity::indexes::IndexRebuilder;
+use super::integrity::reassignment::confirm_when_verified;
 use super::integrity::verification::{Verifier, request_verification};
 use super::partition::{Partition, Read, State};
 use super::shared::PartitionHooks;
@@ -16,6 +17,10 @@ pub(super) struct Hooks;
 impl PartitionHooks for Hooks {
     fn on_registration(&self, partition: &Arc<Partition>, state: &mut State) {
         AdmissionCheck::new(partition).check_segments_if_due(state);
+    }
+
+    fn on_leading(&self, partition: &Arc<Partition>, state: &mut State) {
+        confirm_when_verified(partition, state);
     }
 
     fn verify(&self, partition: &Partition, read: &Read<'_>) {

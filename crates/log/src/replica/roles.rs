@@ -21,8 +21,8 @@ use imbl::Vector;
 use uuid::Uuid;
 
 use self::applied::LateOpens;
+use super::election::assign::assign_role;
 use super::election::successor::is_last_electable;
-use super::election::tail_recovery::assign_role;
 use super::integrity::verification::TAIL_BYTES;
 use super::kept_logs::{is_restored, kept_directory};
 use super::log_dirs::assignments::DirAssigner;

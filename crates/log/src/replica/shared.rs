@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
+use tokio::sync::Semaphore;
 
 use super::compaction::peers::Peers;
 use super::decompression::DecompressionBudget;
 use super::diagnosis::known::ConditionState;
 use super::election::deferred_elections::TailRecoveries;
+use super::election::handover_fetches::HandoverFetches;
 use super::election::successions::Successions;
 use super::integrity::admission_queue::Admissions;
 use super::journal_syncer::{JournalSyncer, PartitionTable};
@@ -19,6 +21,7 @@ use super::lanes::Lanes;
 use super::leading::isr_changes::IsrChanges;
 use super::leading::lease::Lease;
 use super::leading::predecessors::Predecessors;
+use super::leading::sync_latencies::SyncLatencies;
 use super::log_dirs::assignment_queue::Assignments;
 use super::partition::{Partition, Read, State};
 use super::stats::ReplicaStats;
@@ -44,6 +47,9 @@ const VERIFIER_LANES: usize = 4;
 pub(super) trait PartitionHooks: Send + Sync {
     /// The partition has a new registration, and is about to take the role in it.
     fn on_registration(&self, partition: &Arc<Partition>, state: &mut State);
+
+    /// This broker leads, and has applied a new registration or is checking its followers.
+    fn on_leading(&self, partition: &Arc<Partition>, state: &mut State);
 
     /// Verifies the bytes that `read` is about to return. Blocks, and is called without the lock.
     fn verify(&self, partition: &Partition, read: &Read<'_>);
@@ -72,6 +78,8 @@ pub(super) struct DirQueues {
     pub(super) indexes: Arc<Lanes<Partition>>,
     /// Verifies batches for reads that cannot wait for the disk.
     pub(super) verifications: Arc<Lanes<Partition>>,
+    /// Lets one partition at a time read its whole log for a reassignment.
+    pub(super) reassignment_checks: Semaphore,
 }
 
 impl DirQueues {
@@ -82,6 +90,7 @@ impl DirQueues {
             txn_indexes: Lanes::new(tasks.clone(), "aborted transactions", 1),
             indexes: Lanes::new(tasks.clone(), "lost indexes", 1),
             verifications: Lanes::new(tasks.clone(), "verifier", VERIFIER_LANES),
+            reassignment_checks: Semaphore::new(1),
         }
     }
 }
@@ -109,6 +118,8 @@ pub(super) struct Shared {
     /// Partitions that compare log ends before they lead.
     pub(super) tail_recoveries: TailRecoveries,
     pub(super) successions: Successions,
+    pub(super) handovers: Arc<HandoverFetches>,
+    pub(super) sync_latencies: SyncLatencies,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
     pub(super) admissions: Admissions,
@@ -143,6 +154,8 @@ impl Shared {
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),
             successions: Successions::default(),
+            handovers: Arc::default(),
+            sync_latencies: SyncLatencies::new(node_id),
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),

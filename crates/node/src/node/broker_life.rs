@@ -135,13 +135,16 @@ impl BrokerLife {
     }
 
     /// Asks to be let go, and waits until the broker leads nothing that another could lead, or `deadline` has come.
-    pub(super) async fn leave(&mut self, deadline: Instant) {
+    /// Returns false in that case.
+    pub(super) async fn leave(&mut self, deadline: Instant) -> bool {
         let limit = deadline.saturating_duration_since(Instant::now()).as_secs_f64();
-        if timeout_at(deadline, self.come_true(Wish::Away)).await.is_err() {
+        let may_stop = timeout_at(deadline, self.come_true(Wish::Away)).await.is_ok();
+        if !may_stop {
             tracing::warn!(
                 "Controlled shutdown timed out after {limit:.0} s; partitions that are still led here fail over once the broker is fenced"
             );
         }
+        may_stop
     }
 
     /// Waits until a log directory has failed and the controller could not be told of it within `log.dir.failure.timeout.ms`.

@@ -1,6 +1,9 @@
 //! Starts the tasks that keep a broker's leaderships valid without the controller, and that give them up when its disk hangs.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::isr_changes::IsrChanges;
 use crate::api::Broker;
@@ -8,6 +11,23 @@ use crate::client::{ConnectionSettings, Pool, ToBrokers};
 use crate::env::Env;
 use crate::replica::{DiskWatchdog, FollowerIdentity, ProbeTiming, Prober};
 use crate::types::BrokerEpoch;
+
+/// How long a broker that may shut down waits for the metadata that says so.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
+
+/// Waits, at the end of a controlled shutdown, until the new leaders have fetched the last records of this broker.
+pub(super) async fn until_handed_over(broker: &Broker) {
+    let publisher = broker.quorum.publisher();
+    let until_fenced = async {
+        let mut image = publisher.image();
+        while image.brokers().get(broker.config.node_id).is_some_and(|me| !me.fenced) {
+            image = publisher.wait_for(image.offset() + 1).await;
+        }
+    };
+    // The elections precede the fencing in the metadata log.
+    let _best_effort = timeout(METADATA_WAIT, until_fenced).await;
+    broker.replicas.until_handed_over().await;
+}
 
 /// To be called before any metadata is applied to the partitions. `epoch` is that of the broker's registration.
 pub(super) fn start(env: &Env, broker: &Broker, epoch: BrokerEpoch) {
@@ -26,6 +46,8 @@ pub(super) fn start(env: &Env, broker: &Broker, epoch: BrokerEpoch) {
     let brokers = ToBrokers::new(pool, publisher.shared(), config.inter_broker_listener_name.as_str().into());
     let notices = Arc::clone(replicas).send_hang_notices(brokers.clone(), publisher.clone());
     vital.tasks.spawn("hung disk notices", notices);
+    let latencies = Arc::clone(replicas).report_slow_syncs(brokers.clone());
+    vital.tasks.spawn("sync latency reports", latencies);
     if config.is_alone() {
         // The only controller is in this process, so the lease never expires.
         return;

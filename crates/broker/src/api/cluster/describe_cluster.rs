@@ -13,7 +13,7 @@ use crate::metadata::{Endpoint, MetadataImage};
 use crate::schema::api::describe_cluster_response::DescribeClusterBroker;
 use crate::schema::api::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::schema::{
-    COMPACTION_REPORT_TAG, EXIT_NOTICE_TAG, HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG,
+    COMPACTION_REPORT_TAG, EXIT_NOTICE_TAG, HUNG_DISK_TAG, REMOTE_STORAGE_PROBLEM_TAG, SYNC_LATENCY_TAG,
     UNREADABLE_PARTITIONS_TAG, text,
 };
 use crate::security::acl::{Operation, Resource};
@@ -45,6 +45,9 @@ impl Api for DescribeCluster {
         }
         if let Some(json) = request.unknown_tagged_fields.get(&COMPACTION_REPORT_TAG) {
             return Box::pin(report_compaction(cx, json)).await;
+        }
+        if let Some(json) = request.unknown_tagged_fields.get(&SYNC_LATENCY_TAG) {
+            return exchange_sync_latencies(cx, json);
         }
         // Before the first record nobody knows what there will be.
         let is_too_old = (1..CONTROLLER_REGISTRATION).contains(&image.features().metadata_version());
@@ -123,6 +126,19 @@ fn on_exit_notice(cx: &RequestContext, json: &[u8], image: &MetadataImage) -> De
         cx.broker.replicas.exit_notices().record(notice, image);
     }
     DescribeClusterResponse::default().with_unknown_tagged_field(EXIT_NOTICE_TAG, recipients.into())
+}
+
+fn exchange_sync_latencies(cx: &RequestContext, json: &[u8]) -> DescribeClusterResponse {
+    if let Err(error) = require_cluster(cx, Operation::ClusterAction) {
+        return refuse(error.code, message(&error).to_string());
+    }
+    match cx.broker.replicas.on_sync_latencies(json) {
+        Some(own) => DescribeClusterResponse::default().with_unknown_tagged_field(SYNC_LATENCY_TAG, own),
+        None => refuse(
+            ErrorCode::InvalidRequest,
+            "The sync latencies are malformed, too large or from an unregistered broker".to_owned(),
+        ),
+    }
 }
 
 async fn report_compaction(cx: &RequestContext, json: &[u8]) -> DescribeClusterResponse {

@@ -167,8 +167,8 @@ fn scan_metadata(image: &MetadataImage, layers: &Layers) -> MetadataProblems {
                 &format!("{}-{index}", topic.name),
                 it.leader != NO_LEADER,
                 it.isr.len(),
-                it.replicas.len().saturating_sub(it.adding.len()),
-                min_isr.min(it.replicas.len()),
+                it.replication_factor(),
+                it.effective_min_isr(min_isr),
             );
         }
     }

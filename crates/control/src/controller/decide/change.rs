@@ -5,6 +5,10 @@
 //! elected where the present one may not lead any more, who leaves the in-sync set while that is smaller than
 //! `min.insync.replicas` stays eligible to lead (KIP-966), and the leader epoch rises where replicas have to notice.
 //!
+//! A reassignment removes replicas only when a leader that stays has confirmed it, with an AlterPartition request that changes nothing.
+//! By then that leader has the last records of the previous one, and a replica that stays has been verified. Brokers of earlier releases
+//! never confirm, so a reassignment to them ends as in Kafka.
+//!
 //! The in-sync set is empty only where eligible leader replicas are on. Without them its last member stays in it, dead or
 //! alive, as the one that has everything.
 
@@ -16,6 +20,8 @@ use crate::config::Layers;
 use crate::config::internal_topics::is_always_false;
 use crate::config::property::Value;
 use crate::config::topic::property;
+use crate::metadata::supported::REASSIGNMENT_CONFIRMATION;
+use crate::metadata::topics::effective_min_isr;
 use crate::metadata::versions::LOG_DIRS;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
 use crate::schema::metadata::PartitionChangeRecord;
@@ -123,6 +129,7 @@ impl<'a> Electorate<'a> {
             recovering: partition.recovering,
             election: Election::Online,
             untrusted: None,
+            is_confirmed: false,
         }
     }
 
@@ -140,6 +147,11 @@ impl<'a> Electorate<'a> {
         let is_online = |dir| registration.has_online_dir(dir);
         let is_alive = registration.is_active() || self.arriving == Some(broker);
         is_alive && partition.directory_of(broker).is_none_or(is_online)
+    }
+
+    fn confirms_reassignments(&self, broker: NodeId) -> bool {
+        let registration = self.facts.image.brokers().get(broker);
+        registration.is_some_and(|it| it.features.iter().any(|it| &*it.name == REASSIGNMENT_CONFIRMATION))
     }
 
     fn rules(&self, topic: &Topic) -> TopicRules {
@@ -185,6 +197,8 @@ pub(super) struct Change<'a> {
     pub(super) election: Election,
     /// A broker whose disk may have lost something: it is not eligible any more.
     pub(super) untrusted: Option<NodeId>,
+    /// The leader has confirmed that the `removing` replicas may be deleted.
+    pub(super) is_confirmed: bool,
 }
 
 impl Change<'_> {
@@ -260,12 +274,27 @@ impl Change<'_> {
         (record != unchanged).then_some(record)
     }
 
-    /// Ends the reassignment once every new replica is in sync, as Kafka does: one that stays, and whose broker is gone for good,
-    /// must not keep others where they are. All have to be in sync where there will be fewer replicas than before, or else
-    /// too few would be for anything to be acknowledged.
     fn complete_reassignment(&mut self) {
+        if let Some(completed) = self.completed().filter(|_| !self.awaits_confirmation()) {
+            (self.isr, self.replicas) = completed;
+            self.removing.clear();
+            self.adding.clear();
+        }
+    }
+
+    /// True if the reassignment lacks only its leader's confirmation.
+    pub(super) fn awaits_confirmation(&self) -> bool {
+        let may_confirm = |node: &NodeId| self.electorate.confirms_reassignments(*node);
+        !self.removing.is_empty()
+            && !self.is_confirmed
+            && self.completed().is_some_and(|(isr, _)| isr.iter().all(may_confirm))
+    }
+
+    /// The ISR and the replicas after the reassignment, once every new replica is in the ISR. As in Kafka, a replica that stays and whose
+    /// broker is down does not hold it up, unless the replication factor falls or `min.insync.replicas` would not be met.
+    fn completed(&self) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
         if self.removing.is_empty() && self.adding.is_empty() {
-            return;
+            return None;
         }
         let stays = |node: &&NodeId| !self.removing.contains(node);
         let isr: Vec<NodeId> = self.isr.iter().filter(stays).copied().collect();
@@ -275,12 +304,7 @@ impl Change<'_> {
         let had = self.replicas.iter().filter(|node| !self.adding.contains(node)).count();
         let may_lack_some = replicas.len() >= had && self.is_enough(isr.len(), replicas.len());
         let is_done = are_new_in_sync && (may_lack_some || replicas.iter().all(is_in_sync));
-        if isr.is_empty() || replicas.is_empty() || !is_done {
-            return;
-        }
-        (self.isr, self.replicas) = (isr, replicas);
-        self.removing.clear();
-        self.adding.clear();
+        (is_done && !isr.is_empty()).then_some((isr, replicas))
     }
 
     /// Who may lead without loss though not in sync: whoever was in sync, or eligible, when the in-sync set became too small
@@ -310,12 +334,12 @@ impl Change<'_> {
     /// True if the leader would acknowledge something with this in-sync set. It counts in the same way, so that it has stopped
     /// to before anybody becomes eligible.
     pub(super) fn is_isr_enough(&self) -> bool {
-        self.is_enough(self.isr.len(), self.replicas.len())
+        self.is_enough(self.isr.len(), self.replicas.len().saturating_sub(self.adding.len()))
     }
 
     /// The same of so many that are in sync, of so many replicas.
     fn is_enough(&self, in_sync: usize, replicas: usize) -> bool {
-        in_sync >= self.electorate.rules(self.topic).min_isr.min(replicas)
+        in_sync >= effective_min_isr(self.electorate.min_isr(self.topic), replicas)
     }
 
     /// The leader, or [`NO_LEADER`], and true if it may lack records.
@@ -327,10 +351,12 @@ impl Change<'_> {
             (has_all || Bug::ElectsOutOfSync.is_planted()) && may_lead(node)
         };
         let preferred = self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
-        let clean = preferred
-            .into_iter()
-            .chain([before.leader])
-            .chain(self.replicas.iter().copied())
+        // Only a leader that stays can confirm the reassignment.
+        let must_stay = !self.recovering && self.awaits_confirmation();
+        let candidates = || preferred.into_iter().chain([before.leader]).chain(self.replicas.iter().copied());
+        let clean = candidates()
+            .filter(|node| must_stay && !self.removing.contains(node))
+            .chain(candidates())
             .find(|node| is_safe(*node));
         if let Some(leader) = clean {
             return (leader, false);

@@ -190,6 +190,8 @@ fn alter_one(
         return Err(ErrorCode::IneligibleReplica);
     }
     let mut after = electorate.change(topic, change.partition, partition);
+    let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|id| partition.isr.contains(id));
+    after.is_confirmed = is_unchanged && !partition.recovering && !partition.removing.contains(&broker);
     after.isr = isr;
     if leaves {
         // What it has is damaged, so it is not eligible either.

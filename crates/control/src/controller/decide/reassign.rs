@@ -11,7 +11,7 @@ use crate::schema::metadata::PartitionChangeRecord;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicName};
 
 use super::super::command::{ApiError, Reassignment, Reply};
-use super::change::{Election, Electorate};
+use super::change::{Change, Election, Electorate};
 use super::topics::check_manual;
 use super::{Decision, Facts};
 
@@ -60,7 +60,7 @@ fn alter_one(
             if !may_change_factor {
                 check_factor(partition, target)?;
             }
-            Ok(reassign(electorate, topic, index, partition, target))
+            Ok(reassign(electorate, topic, index, partition, target).record())
         }
     }
 }
@@ -77,13 +77,13 @@ fn check_factor(partition: &Partition, target: &[NodeId]) -> Result<(), ApiError
     ))
 }
 
-fn reassign(
-    electorate: &Electorate<'_>,
-    topic: &Topic,
+fn reassign<'a>(
+    electorate: &'a Electorate<'a>,
+    topic: &'a Topic,
     index: PartitionIndex,
-    partition: &Partition,
+    partition: &'a Partition,
     target: &[NodeId],
-) -> Option<PartitionChangeRecord> {
+) -> Change<'a> {
     let mut change = electorate.change(topic, index, partition);
     let mut removing = without(&partition.replicas, target);
     removing.sort_unstable();
@@ -93,7 +93,7 @@ fn reassign(
     let before_all = without(&partition.replicas, &partition.adding);
     change.adding = without(&change.replicas, &before_all);
     change.adding.sort_unstable();
-    change.record()
+    change
 }
 
 fn cancel(
@@ -105,6 +105,14 @@ fn cancel(
     if !partition.is_reassigning() {
         let why = "No partition reassignment is in progress.";
         return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, why));
+    }
+    // A new replica in the ISR may have led, and may have acknowledged records that the others have yet to fetch.
+    if partition.adding.iter().any(|node| partition.isr.contains(node)) {
+        let original = without(&partition.replicas, &partition.adding);
+        let back = reassign(electorate, topic, index, partition, &original);
+        if back.awaits_confirmation() {
+            return Ok(back.record());
+        }
     }
     let bad = |why: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, why));
     let mut change = electorate.change(topic, index, partition);

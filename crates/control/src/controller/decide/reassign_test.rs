@@ -1,7 +1,8 @@
 use super::super::test_cluster::Cluster;
 use super::*;
 use crate::controller::command::{Command, ElectionKind, NewPartitions};
-use crate::metadata::ConfigResource;
+use crate::metadata::supported::REASSIGNMENT_CONFIRMATION;
+use crate::metadata::{ConfigResource, FeatureRange};
 
 /// Replicas, those being added, those being taken away, in-sync replicas, leader.
 type Shape = (Vec<NodeId>, Vec<NodeId>, Vec<NodeId>, Vec<NodeId>, NodeId);
@@ -319,4 +320,58 @@ fn what_cannot_be_is_refused_in_kafkas_words() {
     cluster.reassign_some("t", 0, Some(&[3, 4]), false).unwrap();
     cluster.reassign_some("t", 0, Some(&[1, 5]), false).unwrap();
     assert!(cluster.reassign_some("t", 0, Some(&[1, 5, 4]), false).is_err());
+}
+
+/// [`on`] with brokers that confirm reassignments.
+fn on_confirming(replicas: &[NodeId]) -> Cluster {
+    let mut cluster = Cluster::new(5);
+    for id in 1..=5 {
+        let mut broker = crate::metadata::Broker::clone(cluster.image.brokers().get(id).unwrap());
+        broker.features.push(FeatureRange::new(REASSIGNMENT_CONFIRMATION, 0, 1));
+        cluster.apply(vec![crate::metadata::snapshot::broker_record(&broker)]);
+    }
+    cluster.create_on(replicas);
+    cluster
+}
+
+#[test]
+fn replicas_are_removed_only_when_a_leader_that_stays_has_confirmed_it() {
+    let mut cluster = on_confirming(&[1]);
+    cluster.reassign(Some(&[2])).unwrap();
+    assert_eq!(cluster.alter_isr("t", 0, &[1, 2]), Err(ErrorCode::NewLeaderElected));
+    assert_eq!(shape(&cluster), (vec![2, 1], vec![2], vec![1], vec![1, 2], 2));
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    assert_eq!(shape(&cluster), (vec![2], vec![], vec![], vec![2], 2));
+
+    let mut cluster = on_confirming(&[1, 2, 3]);
+    cluster.reassign(Some(&[1])).unwrap();
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    assert_eq!(
+        shape(&cluster),
+        (vec![1, 2, 3], vec![], vec![2, 3], vec![1, 2], 1),
+        "a shrink confirms nothing"
+    );
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    assert_eq!(shape(&cluster), (vec![1], vec![], vec![], vec![1], 1));
+}
+
+#[test]
+fn a_cancellation_keeps_a_new_replica_that_has_led_until_its_successor_confirms() {
+    let mut cluster = on_confirming(&[1]);
+    cluster.reassign(Some(&[2])).unwrap();
+    assert_eq!(cluster.alter_isr("t", 0, &[1, 2]), Err(ErrorCode::NewLeaderElected));
+    cluster.reassign(None).unwrap();
+    assert_eq!(shape(&cluster), (vec![1, 2], vec![2], vec![2], vec![1, 2], 1));
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    assert_eq!(shape(&cluster), (vec![1], vec![], vec![], vec![1], 1));
+}
+
+#[test]
+fn a_replica_that_is_being_added_does_not_make_another_one_eligible() {
+    let mut cluster = Cluster::with_elr(5, 2);
+    cluster.create_on(&[1]);
+    cluster.reassign(Some(&[2, 3])).unwrap();
+    cluster.alter_isr("t", 0, &[1, 2]).unwrap();
+    cluster.alter_isr("t", 0, &[1]).unwrap();
+    assert_eq!(*cluster.partition().elr, [], "the leader goes on acknowledging without broker 2");
 }

@@ -93,6 +93,9 @@ impl<'a> ConditionCheck<'a> {
         {
             conditions.add(Code::DiskHung, &detail);
         }
+        for detail in self.replicas.shared.conditions.slow_disks.lock().iter() {
+            conditions.add(Code::DiskHung, detail);
+        }
         for detail in self.replicas.shared.conditions.hangs.of_other_brokers() {
             conditions.add(Code::DiskHung, &detail);
         }

@@ -17,6 +17,8 @@ pub(in crate::replica) struct ConditionState {
     /// Why a log could not be opened or was deleted while open, unless the cause is corruption or an I/O error.
     pub(in crate::replica) open_failures: Mutex<BTreeMap<TopicPartition, (Code, String)>>,
     pub(in crate::replica) hangs: HangNotices,
+    /// Describes each log directory whose syncs trail those of other brokers.
+    pub(in crate::replica) slow_disks: Mutex<Vec<String>>,
     pub(in crate::replica) exits: ExitNotices,
     /// Held while directories are listed, so that a hung disk blocks one thread instead of one for each report.
     pub(super) listing: Arc<tokio::sync::Mutex<()>>,

@@ -47,7 +47,7 @@ impl<'a> ReplicaMetrics<'a> {
         }
         let log = state.read_only_log()?;
         let small = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
-        let replicas = state.registration().map_or(0, |it| it.replicas.len().saturating_sub(it.adding.len()));
+        let replicas = state.registration().map_or(0, |it| it.replication_factor());
         let isr_size = if let Role::Leader(leader) = state.role() { Some(leader.isr().len()) } else { None };
         Some(ReplicaStatus {
             log_start_offset: log.log_start_offset(),

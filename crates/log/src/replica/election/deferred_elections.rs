@@ -1,11 +1,11 @@
-//! The elected replicas that do not lead yet. See [`super::tail_recovery`].
+//! The elected replicas that do not lead yet.
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, Semaphore};
 
 use crate::metadata::Partition as Registration;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, NodeId};
 
 /// Partitions that fetch records at the same time.
 const CONCURRENT_FETCHES: usize = 8;
@@ -23,20 +23,37 @@ impl Default for TailRecoveries {
     }
 }
 
-/// The newest registration of one replica while it compares log ends. Its lock is held while the replica takes that role.
+/// Why an elected replica does not lead yet.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Deferral {
+    /// See [`super::tail_recovery`].
+    TailRecovery,
+    /// See [`super::handover`]. It has the brokers that may have led last.
+    Handover(Vec<NodeId>),
+}
+
+/// The newest registration of a replica that does not lead yet. Its lock is held while the replica takes that role.
 #[derive(Default)]
-pub(in crate::replica) struct DeferredElection(Option<Arc<Registration>>);
+pub(in crate::replica) struct DeferredElection(Option<Box<(Arc<Registration>, Deferral)>>);
 
 impl DeferredElection {
     pub(super) fn is_pending(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Returns true if the caller has to start a comparison, because none is running in that leader epoch.
-    pub(super) fn defer(&mut self, registration: &Arc<Registration>) -> bool {
-        self.0
-            .replace(Arc::clone(registration))
-            .is_none_or(|known| known.leader_epoch != registration.leader_epoch)
+    pub(super) fn is_pending_in(&self, epoch: LeaderEpoch) -> bool {
+        self.0.as_ref().is_some_and(|known| known.0.leader_epoch == epoch)
+    }
+
+    pub(super) fn deferral(&self) -> Option<&Deferral> {
+        self.0.as_ref().map(|known| &known.1)
+    }
+
+    /// Returns true if the caller has to start the task, because none is running in that leader epoch.
+    pub(super) fn defer(&mut self, registration: &Arc<Registration>, deferral: Deferral) -> bool {
+        let is_running = self.is_pending_in(registration.leader_epoch);
+        self.0 = Some(Box::new((Arc::clone(registration), deferral)));
+        !is_running
     }
 
     /// Returns whether an election was pending.
@@ -46,6 +63,6 @@ impl DeferredElection {
 
     /// Returns the registration to apply, unless a later election has replaced that of `epoch`.
     pub(super) fn complete(&mut self, epoch: LeaderEpoch) -> Option<Arc<Registration>> {
-        self.0.take_if(|known| known.leader_epoch == epoch)
+        self.0.take_if(|known| known.0.leader_epoch == epoch).map(|known| known.0)
     }
 }

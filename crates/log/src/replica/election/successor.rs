@@ -15,7 +15,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::tail_recovery::{REPLICA_WAIT, single_fetch};
+use super::deferred_leader::single_fetch;
+use super::tail_recovery::REPLICA_WAIT;
 use crate::config::topic::Durability;
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Topic};

@@ -21,17 +21,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::env::{Env, block_in_place};
-use crate::metadata::Partition as Registration;
-use crate::replica::compaction::peers::SLOT;
+use super::deferred_leader::{DeferredLeader, fetch_position, restart_empty_log, single_fetch};
 use crate::replica::integrity::admission::AdmissionCheck;
-use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::{Partition, Role, State};
+use crate::replica::partition::State;
 use crate::replica::tiering::Coverage;
-use crate::replica::{FetchedFrom, FetchedPartition, FollowerFetchRequest, LeaderEndpoint};
+use crate::replica::{FetchedPartition, LeaderEndpoint};
 use crate::storage::Log;
-use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use crate::wire::batch::Batch;
+use crate::types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// How long a replica that does not respond is waited for.
 pub(super) const REPLICA_WAIT: Duration = Duration::from_secs(10);
@@ -41,76 +37,22 @@ const PRECAUTION_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How often it is checked whether the fetched records are durable.
 const SYNC_POLL: Duration = Duration::from_millis(5);
-/// The size of one fetch.
-const FETCH_BYTES: u32 = 1 << 20;
-
-/// What preceded a change of a partition's role.
-#[derive(Clone, Copy)]
-struct History {
-    /// A comparison has begun and not ended.
-    is_comparing: bool,
-    /// The change restores the deleted topic.
-    is_restored: bool,
-    /// The broker found a clean shutdown marker in any log directory when it started.
-    had_clean_shutdown: bool,
-}
-
-/// Gives `partition` the role that `registration` assigns, after comparing log ends if that is needed.
-pub(in crate::replica) fn assign_role(
-    replicas: &ReplicaManager,
-    partition: &Arc<Partition>,
-    registration: &Arc<Registration>,
-    is_restored: bool,
-) {
-    let recoveries = &replicas.shared.tail_recoveries;
-    let fetchers = replicas.fetchers.get();
-    let mut pending = partition.deferred_election().lock();
-    let epoch = registration.leader_epoch;
-    let history = History {
-        is_comparing: pending.is_pending(),
-        is_restored,
-        had_clean_shutdown: replicas.logs.had_clean_shutdown_marker(),
-    };
-    let Some(fetchers) = fetchers.filter(|_| defer_if_needed(partition, registration, history)) else {
-        let was_pending = pending.cancel();
-        drop(pending);
-        partition.become_what(registration);
-        if was_pending {
-            recoveries.ended.notify_waiters();
-        }
-        return;
-    };
-    if !pending.defer(registration) {
-        return;
-    }
-    let others = registration.replicas.iter().filter(|&&node| node != replicas.node_id);
-    let endpoints = others.map(|&node| (node, fetchers.endpoint(node, SLOT))).collect();
-    let recovery = TailRecovery {
-        env: replicas.env.clone(),
-        partition: Arc::clone(partition),
-        epoch,
-        replicas: endpoints,
-    };
-    replicas.env.tasks.spawn("tail recovery", recovery.run());
-}
 
 /// The task of one partition in one leader epoch.
-struct TailRecovery {
-    env: Env,
-    partition: Arc<Partition>,
-    epoch: LeaderEpoch,
-    replicas: Vec<(NodeId, Arc<dyn LeaderEndpoint>)>,
+pub(super) struct TailRecovery {
+    pub(super) leader: DeferredLeader,
+    pub(super) replicas: Vec<(NodeId, Arc<dyn LeaderEndpoint>)>,
 }
 
 impl TailRecovery {
-    async fn run(self) {
-        let (name, mut own_end) = (self.partition.name(), self.partition.log_offsets().1);
-        let is_marked = self.with_state(|state| state.log().repair().was_truncated()) == Some(true);
+    pub(super) async fn run(self) {
+        let (name, mut own_end) = (self.leader.partition.name(), self.leader.partition.log_offsets().1);
+        let is_marked = self.leader.with_state(|state| state.log().repair().was_truncated()) == Some(true);
         if is_marked {
             tracing::warn!(
                 "Recovery truncated {name} at offset {own_end}, or the log is outdated. Comparing log end offsets with the other \
                  replicas before leading in epoch {}",
-                self.epoch
+                self.leader.epoch
             );
         }
         let ends = join_all(
@@ -120,24 +62,25 @@ impl TailRecovery {
         let ahead = ends.into_iter().zip(&self.replicas).filter_map(|(end, replica)| Some((end?, replica)));
         let mut ahead: Vec<_> = ahead.collect();
         ahead.sort_by_key(|&(end, _)| Reverse(end));
-        let own_epoch = self.with_state(|state| state.log().epoch_for_offset(own_end - 1).ok()?).flatten();
+        let own_epoch =
+            self.leader.with_state(|state| state.log().epoch_for_offset(own_end - 1).ok()?).flatten();
         // A replica that has newer records, which this one cannot fetch.
         let mut better_replica = None;
         for ((epoch, end, start), (node, endpoint)) in ahead {
             if is_marked && own_epoch.is_some_and(|own| own < epoch) {
                 self.truncate_diverged(*node, &**endpoint).await;
-                own_end = self.partition.log_offsets().1;
+                own_end = self.leader.partition.log_offsets().1;
             }
             if end <= own_end {
                 continue;
             }
             let is_newer = Some(epoch) >= own_epoch;
-            self.with_state(|state| {
+            self.leader.with_state(|state| {
                 // A broker that dies while it fetches must compare again.
                 state.log().repair().mark_as_outdated();
                 // The replica's log start offset shows that all records of this log have been deleted.
                 if is_newer && start > state.log().log_end_offset() {
-                    restart_empty_log(&self.partition, state, start);
+                    restart_empty_log(&self.leader.partition, state, start);
                 }
             });
             if !self.has_tombstones_from_own_end(*node).await {
@@ -153,9 +96,9 @@ impl TailRecovery {
                 break;
             }
             tracing::warn!("Cannot restore {name} up to offset {end} from replica {node}");
-            if is_newer && self.partition.is_tiered() {
-                let local_start = Coverage::new(&self.partition).local_start_on(&**endpoint).await;
-                let is_evicted = local_start > Some(self.partition.log_offsets().1);
+            if is_newer && self.leader.partition.is_tiered() {
+                let local_start = Coverage::new(&self.leader.partition).local_start_on(&**endpoint).await;
+                let is_evicted = local_start > Some(self.leader.partition.log_offsets().1);
                 better_replica = better_replica.or(is_evicted.then_some((*node, end)));
             }
         }
@@ -167,22 +110,27 @@ impl TailRecovery {
             );
         }
         // The marker must outlive a power loss for as long as the fetched records may not.
-        self.partition.request_sync();
+        self.leader.partition.request_sync();
         let deadline = Instant::now() + REPLICA_WAIT;
         let is_syncing = |state: &mut State| {
             state.log().repair().was_truncated() && state.has_unsynced_records() && !state.log().is_offline()
         };
-        while self.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
+        while self.leader.with_state(is_syncing) == Some(true) && Instant::now() < deadline {
             sleep(SYNC_POLL).await;
         }
-        self.finish();
+        self.leader.with_state(|state| {
+            if !state.has_unsynced_records() {
+                state.log().repair().forget_truncation();
+            }
+        });
+        self.leader.finish();
     }
 
     /// Removes the records that replica `node` lacks although it has some of a later leader epoch. The leader of that epoch had every
     /// committed record, unless its election was unclean, so nothing is removed below the high watermark.
     async fn truncate_diverged(&self, node: NodeId, endpoint: &dyn LeaderEndpoint) -> Option<()> {
         loop {
-            let (offset, last_epoch) = self.with_state(fetch_position)?;
+            let (offset, last_epoch) = self.leader.with_state(fetch_position)?;
             let (epoch, end) = self.fetch(endpoint, offset, last_epoch, true).await?.diverging?;
             let truncate = |state: &mut State| {
                 let own = state.log().end_offset_for_epoch(epoch).ok()?;
@@ -191,30 +139,32 @@ impl TailRecovery {
                 if !(committed..offset).contains(&to) || state.is_compacted_beyond(to) {
                     return None;
                 }
-                let name = self.partition.name();
+                let name = self.leader.partition.name();
                 tracing::warn!(
                     "Truncating {name} to offset {to}, where it diverges from the newer log of replica {node}"
                 );
                 // The checkpointed high watermark may be outdated, so the records are saved.
-                let truncated = self.partition.truncate(state, |log| log.repair().truncate_committed(to));
+                let truncated =
+                    self.leader.partition.truncate(state, |log| log.repair().truncate_committed(to));
                 truncated.inspect_err(|error| tracing::warn!("Failed to truncate {name}: {error}")).ok()
             };
-            self.with_state(truncate)??;
+            self.leader.with_state(truncate)??;
         }
     }
 
     /// False if continuing from replica `node` would keep deleted values. Without its report, the missing records count for more.
     async fn has_tombstones_from_own_end(&self, node: NodeId) -> bool {
-        let partition = &self.partition;
+        let partition = &self.leader.partition;
         let may_be_compacted = |state: &mut State| state.read_only_log().is_some_and(Log::may_be_compacted);
-        if self.with_state(may_be_compacted) != Some(true)
+        if self.leader.with_state(may_be_compacted) != Some(true)
             || partition.shared().peers.transport.get().is_none()
         {
             return true;
         }
         let deadline = Instant::now() + REPLICA_WAIT;
         while let Ok(report) =
-            timeout_at(deadline, AdmissionCheck::new(partition).ask_for_removals(node, self.epoch)).await
+            timeout_at(deadline, AdmissionCheck::new(partition).ask_for_removals(node, self.leader.epoch))
+                .await
         {
             if let Some(removed_below) = report {
                 let (start, end) = partition.log_offsets();
@@ -229,29 +179,6 @@ impl TailRecovery {
         true
     }
 
-    fn finish(&self) {
-        let recoveries = &self.partition.shared().tail_recoveries;
-        let mut pending = block_in_place(|| self.partition.deferred_election().lock());
-        if let Some(registration) = pending.complete(self.epoch) {
-            self.with_state(|state| {
-                if !state.has_unsynced_records() {
-                    state.log().repair().forget_truncation();
-                }
-            });
-            self.partition.become_what(&registration);
-        }
-        drop(pending);
-        recoveries.ended.notify_waiters();
-    }
-
-    /// Runs `act` under the partition's lock, unless the partition has been given another role since.
-    fn with_state<T>(&self, act: impl FnOnce(&mut State) -> T) -> Option<T> {
-        let mut state = self.partition.lock();
-        let is_current = matches!(*state.role(), Role::NotLeader { epoch: -1, .. })
-            && state.registration().is_some_and(|known| known.leader_epoch == self.epoch);
-        is_current.then(|| self.partition.writing(|| act(&mut state)))
-    }
-
     /// The leader epoch of a replica's last record, its log end offset and its log start offset.
     async fn log_end(
         &self,
@@ -260,11 +187,12 @@ impl TailRecovery {
         is_marked: bool,
     ) -> Option<(LeaderEpoch, Offset, Offset)> {
         let is_in_isr = |state: &mut State| state.registration().is_some_and(|it| it.isr.contains(&node));
-        let is_awaited = is_marked || self.with_state(is_in_isr)?;
+        let is_awaited = is_marked || self.leader.with_state(is_in_isr)?;
         // No replica has records of the new epoch, so each reports where its log diverges from it.
-        let fetched = self.fetch(endpoint, self.partition.log_offsets().1, self.epoch, is_awaited).await;
+        let fetched =
+            self.fetch(endpoint, self.leader.partition.log_offsets().1, self.leader.epoch, is_awaited).await;
         if fetched.is_none() && is_marked {
-            let name = self.partition.name();
+            let name = self.leader.partition.name();
             tracing::warn!("Replica {node} of {name} did not report its log end offset and is left out");
         }
         fetched.and_then(|it| it.diverging.map(|(epoch, end)| (epoch, end, it.log_start)))
@@ -273,30 +201,16 @@ impl TailRecovery {
     /// Appends a replica's records up to `end`. Returns false if its log does not continue this one, or a request or append fails.
     async fn fetch_up_to(&self, end: Offset, endpoint: &dyn LeaderEndpoint) -> bool {
         // The semaphore is never closed.
-        let _turn = self.partition.shared().tail_recoveries.fetches.acquire().await;
+        let _turn = self.leader.partition.shared().tail_recoveries.fetches.acquire().await;
         loop {
-            let Some((offset, last_epoch)) = self.with_state(fetch_position) else { return false };
+            let Some((offset, last_epoch)) = self.leader.with_state(fetch_position) else { return false };
             if offset >= end {
                 return true;
             }
             let fetched = self.fetch(endpoint, offset, last_epoch, true).await;
             let Some(fetched) = fetched.filter(|fetched| fetched.diverging.is_none()) else { return false };
-            let append = |state: &mut State| {
-                // After DeleteRecords, the first batch may begin below the log start offset.
-                let start = state.log().log_start_offset();
-                let base = Batch::first_of(&fetched.records).map_or(offset, |it| it.header().base_offset());
-                if start == offset && (0..offset).contains(&base) {
-                    restart_empty_log(&self.partition, state, base);
-                }
-                let appended = crate::env::shortage::waiting(|| {
-                    state.append_as_follower(&fetched.records, self.env.clock.now())
-                });
-                let bytes = appended.inspect_err(|error| {
-                    tracing::warn!("Failed to restore the end of {}: {error}", self.partition.name())
-                });
-                bytes.is_ok_and(|bytes| bytes > 0) && state.take_over(fetched.high_watermark, start).is_ok()
-            };
-            if self.with_state(append) != Some(true) {
+            let append = |state: &mut State| self.leader.append(state, &fetched);
+            if self.leader.with_state(append) != Some(true) {
                 return false;
             }
         }
@@ -311,11 +225,11 @@ impl TailRecovery {
         last_fetched_epoch: LeaderEpoch,
         is_awaited: bool,
     ) -> Option<FetchedPartition> {
-        let key = (self.partition.topic_id(), self.partition.index());
-        let request = single_fetch(key, self.epoch, offset, last_fetched_epoch);
+        let key = (self.leader.partition.topic_id(), self.leader.partition.index());
+        let request = single_fetch(key, self.leader.epoch, offset, last_fetched_epoch);
         let deadline = Instant::now() + if is_awaited { REPLICA_WAIT } else { PRECAUTION_WAIT };
         while Instant::now() < deadline {
-            self.with_state(|_| ())?;
+            self.leader.with_state(|_| ())?;
             let response = timeout_at(deadline, endpoint.fetch(&request)).await.ok()?;
             if response.is_err() && !is_awaited {
                 return None;
@@ -334,78 +248,6 @@ impl TailRecovery {
         }
         None
     }
-}
-
-/// The fetch with which the leader in `leader_epoch` reads another replica.
-pub(super) fn single_fetch(
-    (topic_id, partition): (TopicId, PartitionIndex),
-    leader_epoch: LeaderEpoch,
-    offset: Offset,
-    last_fetched_epoch: LeaderEpoch,
-) -> FollowerFetchRequest {
-    let from = FetchedFrom {
-        topic_id,
-        partition,
-        offset,
-        last_fetched_epoch,
-        leader_epoch,
-        log_start: -1,
-        synced: -1,
-        bytes_max: FETCH_BYTES,
-    };
-    FollowerFetchRequest {
-        session_id: 0,
-        session_epoch: -1,
-        wait_ms_max: 0,
-        bytes_min: 1,
-        bytes_max: FETCH_BYTES as i32,
-        partitions: vec![from],
-        forgotten: Vec::new(),
-    }
-}
-
-/// The log end offset, and the leader epoch of the last record.
-fn fetch_position(state: &mut State) -> (Offset, LeaderEpoch) {
-    let offset = state.log().log_end_offset();
-    (offset, state.log().epoch_for_offset(offset - 1).ok().flatten().unwrap_or(-1))
-}
-
-/// Lets a log whose records are all deleted start at `offset`.
-fn restart_empty_log(partition: &Partition, state: &mut State, offset: Offset) {
-    if let Err(error) = partition.truncate(state, |log| log.truncate_fully_and_start_at(offset)) {
-        tracing::warn!("Failed to start {} at offset {offset}: {error}", partition.name());
-    }
-}
-
-/// Returns true, and leaves the partition without a role, if log ends must be compared before it leads.
-fn defer_if_needed(partition: &Partition, registration: &Arc<Registration>, history: History) -> bool {
-    let (mut state, me) = (partition.lock(), partition.shared().node_id);
-    let is_candidate =
-        matches!(*state.role(), Role::NotLeader { epoch, .. } if epoch <= registration.leader_epoch);
-    let is_last_known_leader = state.registration().is_some_and(|before| {
-        before.isr.is_empty() && !before.elr.contains(&me) && before.last_known_elr.contains(&me)
-    });
-    let Some(log) = state.log_if_any() else { return false };
-    let is_in_isr_with_others = registration.isr.len() > 1 && registration.isr.contains(&me);
-    if is_in_isr_with_others || registration.replicas.len() == 1 {
-        log.repair().forget_truncation();
-    }
-    if !is_candidate || registration.leader != me || registration.replicas.len() == 1 {
-        return false;
-    }
-    if is_last_known_leader && history.had_clean_shutdown {
-        // The controller trusts a broker whose markers are all from its last run, so a disk is from an earlier one.
-        log.repair().mark_as_outdated();
-    }
-    let must_compare = history.is_comparing
-        || is_last_known_leader
-        || (history.is_restored && !log.is_on_disk())
-        || (!is_in_isr_with_others && log.repair().was_truncated());
-    if !must_compare {
-        return false;
-    }
-    state.defer_leadership(registration);
-    true
 }
 
 #[cfg(test)]

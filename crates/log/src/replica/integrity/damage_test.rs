@@ -395,3 +395,37 @@ async fn a_follower_whose_closed_segment_was_emptied_fetches_it_again() {
     cluster.until_whole(11).await;
     cluster.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_confirms_the_removal_of_other_replicas_only_if_its_own_log_is_intact() {
+    for is_corrupt in [false, true] {
+        let cluster = Cluster::without_journal(1);
+        cluster.produce_each(1, 0..5).await;
+        cluster.until_equal().await;
+        if is_corrupt {
+            cluster.rot(1, 2);
+        }
+        let removing_replicas = Some(vec![2, 3]);
+        let change = PartitionChangeRecord {
+            topic_id: TOPIC.0,
+            partition_id: 0,
+            removing_replicas,
+            ..Default::default()
+        };
+        cluster.publish(&[change.into()]);
+        let registration =
+            |cluster: &Cluster| Arc::clone(cluster.state.lock().image.topics().partition("t", 0).unwrap());
+        cluster
+            .until("a request to the controller", |cluster| registration(cluster).partition_epoch > 1)
+            .await;
+        assert_eq!(
+            registration(&cluster).leader == 1,
+            !is_corrupt,
+            "a corrupt leader leaves the ISR instead"
+        );
+        if is_corrupt {
+            cluster.until_whole(5).await;
+        }
+        cluster.stop().await;
+    }
+}

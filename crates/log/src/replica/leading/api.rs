@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
 use super::controller::AlterPartition;
 use super::predecessors::AskToGiveWay;
-use super::{alter_partition, cut_off, hang_notices};
+use super::{alter_partition, cut_off, hang_notices, slow_disk};
 use crate::client::ToBrokers;
 use crate::metadata::MetadataImage;
 use crate::publish::Publisher;
+use crate::replica::election::handover;
 use crate::replica::manager::ReplicaManager;
 use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -31,6 +33,24 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub async fn send_hang_notices(self: Arc<Self>, brokers: ToBrokers, publisher: Publisher) {
         hang_notices::send_hang_notices(self, brokers, publisher).await;
+    }
+
+    #[doc(hidden)]
+    pub async fn report_slow_syncs(self: Arc<Self>, brokers: ToBrokers) {
+        slow_disk::report_slow_syncs(self, brokers).await;
+    }
+
+    /// Records the sync latencies of a registered broker, and returns this broker's.
+    #[doc(hidden)]
+    pub fn on_sync_latencies(&self, json: &[u8]) -> Option<Bytes> {
+        let latencies = &self.shared.sync_latencies;
+        latencies.record(json, |node| self.shared.brokers.load().get(node).is_some())?;
+        Some(latencies.encode_own())
+    }
+
+    #[doc(hidden)]
+    pub async fn until_handed_over(&self) {
+        handover::until_handed_over(self).await;
     }
 
     #[doc(hidden)]

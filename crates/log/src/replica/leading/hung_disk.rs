@@ -17,6 +17,7 @@ use super::controller::{AlterPartition, IsrChange};
 use super::hung_calls::CallWatch;
 use super::isr_changes::CHANGES_MAX;
 use super::leader::Proposal;
+use super::slow_disk::SlowDiskWatch;
 use crate::config::topic::Durability;
 use crate::env::{Tasks, shortage};
 use crate::health::Code;
@@ -72,6 +73,7 @@ struct DirWatch {
     paused: Vec<Weak<Partition>>,
     /// The description of the present hang, once it has been logged.
     reported: Option<String>,
+    slow: SlowDiskWatch,
 }
 
 /// A count of completed disk calls, and for how long it has not changed.
@@ -122,6 +124,7 @@ impl DiskWatchdog {
             self.replicas.lease().set_requests_blocked(hangs.contains(&Some(Hang::ReadOrWrite)));
             self.report(&mut watches, &hangs);
             self.tasks.relieve_blocked_threads();
+            self.check_slow_disks(&mut watches).await;
             for (watch, hang) in watches.iter_mut().zip(hangs) {
                 match hang {
                     Some(hang) => self.leave_isrs(watch, hang).await,
@@ -134,6 +137,28 @@ impl DiskWatchdog {
                         }
                     }
                 }
+            }
+        }
+    }
+
+    async fn check_slow_disks(&self, watches: &mut [DirWatch]) {
+        let (replicas, now) = (&self.replicas, self.replicas.now());
+        for watch in watches.iter_mut() {
+            let waited = watch.syncs.iter().flatten().map(|(_, waited)| *waited).max();
+            watch.slow.check(replicas, &self.tasks, waited.unwrap_or(0));
+            // A rare write to a disk that is known to be slow must not count as a hang each time.
+            let latency = watch.slow.latency();
+            if latency.is_slow {
+                watch.hung_after.observe(latency.ms, now);
+            }
+        }
+        replicas.shared.sync_latencies.publish(watches.iter().map(|it| it.slow.latency()).collect());
+        let findings = watches.iter_mut().filter_map(|it| it.slow.report(replicas)).collect();
+        *replicas.shared.conditions.slow_disks.lock() = findings;
+        for watch in watches {
+            // Changes that fail are built again from newer metadata at the next check.
+            for changes in watch.slow.isr_changes(replicas, &self.publisher.image()).chunks(CHANGES_MAX) {
+                let _retried = self.controller.alter(changes).await;
             }
         }
     }
@@ -360,6 +385,7 @@ impl DirWatch {
             left: BTreeSet::new(),
             paused: Vec::new(),
             reported: None,
+            slow: SlowDiskWatch::new(dir, CHECK_EVERY_MS),
         }
     }
 

@@ -14,6 +14,7 @@
 //! as high watermark; a follower that has not fetched in this epoch counts nothing.
 
 use crate::config::topic::Durability;
+use crate::metadata::topics::effective_min_isr;
 use crate::metadata::{Brokers, Partition as Registration};
 use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset, WriteBug};
 
@@ -30,7 +31,7 @@ const SILENT_MS_MAX: Ms = 5000;
 pub struct Rules {
     /// `acks.all.durability`.
     pub durability: Durability,
-    /// `min.insync.replicas`, at least 1. More than there are replicas counts as all of them.
+    /// `min.insync.replicas`, at least 1. It is capped at the replication factor.
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_ms_max: Ms,
@@ -97,6 +98,8 @@ pub struct Follower {
     /// Set from when it is found unreachable until its next fetch. Outside the ISR it would otherwise hold the high watermark as a replica
     /// that was caught up moments ago and is about to join.
     is_unreachable: bool,
+    /// Set while it is outside the ISR and its disk is far slower than this one.
+    has_slow_disk: bool,
 }
 
 impl Follower {
@@ -115,6 +118,7 @@ impl Follower {
             synced_up_at: since,
             sync_goal: (UNKNOWN, NEVER),
             is_unreachable: false,
+            has_slow_disk: false,
         }
     }
 
@@ -183,15 +187,15 @@ enum Isr {
     PendingExpand { committed: Box<[NodeId]>, joining: NodeId },
     /// Fewer replicas were proposed.
     PendingShrink { committed: Box<[NodeId]>, staying: Box<[NodeId]> },
-    /// The same replicas were proposed, to end the leader recovery state.
-    PendingRecovery(Box<[NodeId]>),
+    /// The same replicas were proposed, to end the leader recovery state or a reassignment.
+    PendingConfirmation(Box<[NodeId]>),
 }
 
 impl Isr {
     fn committed(&self) -> &[NodeId] {
         match self {
             Isr::Committed(isr)
-            | Isr::PendingRecovery(isr)
+            | Isr::PendingConfirmation(isr)
             | Isr::PendingExpand { committed: isr, .. }
             | Isr::PendingShrink { committed: isr, .. } => isr,
         }
@@ -253,6 +257,9 @@ pub struct Leader {
     epoch_start: Offset,
     partition_epoch: i32,
     replicas: usize,
+    /// The replicas that a reassignment is adding.
+    adding: Box<[NodeId]>,
+    is_removing: bool,
     isr: Isr,
     followers: Box<[Follower]>,
 }
@@ -269,6 +276,8 @@ impl Leader {
             epoch_start: log_end,
             partition_epoch: registration.partition_epoch,
             replicas: registration.replicas.len(),
+            adding: registration.adding.clone(),
+            is_removing: !registration.removing.is_empty(),
             isr: Isr::Committed(registration.isr.clone()),
             followers: followers.collect(),
         }
@@ -277,7 +286,12 @@ impl Leader {
     /// Takes in what the metadata says, in the same leader epoch. What is older than what the leader knows by an answer of
     /// the controller is passed over, and so is what it knows already: another proposal may be under way on top of it.
     pub fn update(&mut self, registration: &Registration) {
-        if registration.leader_epoch != self.epoch || registration.partition_epoch <= self.partition_epoch {
+        if registration.leader_epoch != self.epoch || registration.partition_epoch < self.partition_epoch {
+            return;
+        }
+        // A response to a proposal does not say whether it has ended a reassignment.
+        (self.adding, self.is_removing) = (registration.adding.clone(), !registration.removing.is_empty());
+        if registration.partition_epoch == self.partition_epoch {
             return;
         }
         self.partition_epoch = registration.partition_epoch;
@@ -341,15 +355,15 @@ impl Leader {
     pub(in crate::replica) fn may_succeed(&self, node: NodeId, rules: &Rules) -> bool {
         let smallest_isr = match &self.isr {
             Isr::PendingShrink { staying, .. } => staying,
-            Isr::Committed(isr) | Isr::PendingRecovery(isr) | Isr::PendingExpand { committed: isr, .. } => {
-                isr
-            }
+            Isr::Committed(isr)
+            | Isr::PendingConfirmation(isr)
+            | Isr::PendingExpand { committed: isr, .. } => isr,
         };
         self.isr.may_contain(node) || smallest_isr.len() < self.effective_min_isr(rules)
     }
 
     fn effective_min_isr(&self, rules: &Rules) -> usize {
-        rules.min_insync_replicas.min(self.replicas)
+        effective_min_isr(rules.min_insync_replicas, self.replicas.saturating_sub(self.adding.len()))
     }
 
     /// Whether an acks=all append may be made: `NOT_ENOUGH_REPLICAS` if too few are in sync for sure.
@@ -450,7 +464,8 @@ impl Leader {
         };
         if fetch.offset >= log_end {
             follower.caught_up_at = follower.caught_up_at.max(now);
-        } else if fetch.offset >= follower.leader_end_then {
+        } else if fetch.offset >= follower.leader_end_then && follower.log_end != UNKNOWN {
+            // A follower that the controller has removed from the ISR gets no credit for its fetches before that.
             follower.caught_up_at = follower.caught_up_at.max(follower.fetched_at);
         }
         // News of a sync may have overtaken the fetch, which was sent before the sync had ended. It holds for as long as
@@ -565,11 +580,20 @@ impl Leader {
         Some(self.begin_shrink(staying, own_epoch))
     }
 
-    /// The request that tells the controller that this leader has recovered. Any other pending change does that too.
-    pub(in crate::replica) fn propose_recovered(&mut self, own_epoch: BrokerEpoch) -> Option<Proposal> {
+    /// Keeps follower `node` out of the ISR while `has_slow_disk`, unless `min.insync.replicas` needs it.
+    pub(in crate::replica) fn set_slow_disk(&mut self, node: NodeId, has_slow_disk: bool, rules: &Rules) {
+        let is_spare = rules.durability == Durability::Fsync && self.check_before_append(rules).is_ok();
+        if let Some(follower) = self.followers.iter_mut().find(|it| it.node == node) {
+            follower.has_slow_disk = has_slow_disk && is_spare;
+        }
+    }
+
+    /// The request that changes no ISR. It reports that this leader has recovered, which any other pending change does too, or else
+    /// confirms a reassignment.
+    pub(in crate::replica) fn propose_unchanged(&mut self, own_epoch: BrokerEpoch) -> Option<Proposal> {
         let Isr::Committed(committed) = &self.isr else { return None };
         let (pending, proposal) =
-            (Isr::PendingRecovery(committed.clone()), self.proposal(committed, own_epoch));
+            (Isr::PendingConfirmation(committed.clone()), self.proposal(committed, own_epoch));
         Some(self.begin_change(pending, proposal))
     }
 
@@ -593,7 +617,7 @@ impl Leader {
         assert!(!is_follower(self.me), "a leader does not follow itself: {self:?}");
         assert!(self.followers.len() <= self.replicas, "every follower is a replica: {self:?}");
         match &self.isr {
-            Isr::Committed(_) | Isr::PendingRecovery(_) => {}
+            Isr::Committed(_) | Isr::PendingConfirmation(_) => {}
             Isr::PendingExpand { committed, joining } => {
                 assert!(!committed.contains(joining), "an expansion adds a replica: {self:?}");
                 assert!(is_follower(*joining), "a joining replica holds the high watermark: {self:?}");
@@ -628,7 +652,7 @@ impl Leader {
         Some(self.begin_shrink(staying, own_epoch))
     }
 
-    /// The change that takes `node` into the in-sync set, if it has everything that was ever acknowledged, may lead, and no
+    /// The change that takes `node` into the in-sync set, if it has every committed record, has caught up with this log, may lead, and no
     /// other change is under way.
     pub fn propose_expand(
         &mut self,
@@ -644,7 +668,9 @@ impl Leader {
         }
         let follower = self.followers.iter().find(|f| f.node == node)?;
         let counted = follower.counted(rules.durability);
-        let has_all = counted >= high_watermark && counted >= self.epoch_start;
+        // The high watermark stands still while the ISR is too small, and acks=1 writes go on.
+        let is_caught_up = follower.fetched_at - follower.caught_up_at <= rules.lag_ms_max;
+        let has_all = counted >= high_watermark && counted >= self.epoch_start && is_caught_up;
         if !(has_all || Bug::JoinsBehind.is_planted()) || !may_join(follower, brokers) {
             return None;
         }
@@ -676,7 +702,7 @@ impl Leader {
                 Isr::PendingExpand { committed, joining } => {
                     wanted.eq(committed.iter().copied().chain([*joining]))
                 }
-                Isr::PendingShrink { staying: isr, .. } | Isr::PendingRecovery(isr) => {
+                Isr::PendingShrink { staying: isr, .. } | Isr::PendingConfirmation(isr) => {
                     wanted.eq(isr.iter().copied())
                 }
             }
@@ -696,6 +722,10 @@ impl Leader {
                 }
                 self.partition_epoch = altered.partition_epoch;
                 self.isr = Isr::Committed(altered.isr.as_slice().into());
+                // This may have raised the replication factor, and the controller then applies the higher minimum ISR at once.
+                if !self.is_removing && self.adding.iter().all(|node| altered.isr.contains(node)) {
+                    self.adding = Box::default();
+                }
                 AfterAnswer::Settled
             }
             // The controller says that the partition epoch is right and that nothing was done. No controller can have done it
@@ -716,12 +746,13 @@ impl Leader {
     }
 }
 
-/// Whether a replica may be taken into the in-sync set: registered, not fenced (KIP-841), not shutting down, reachable, and in the
+/// Whether a replica may be taken into the in-sync set: registered, not fenced (KIP-841), not shutting down, reachable, without a slow disk, and in the
 /// life in which it fetched (KIP-903).
 fn may_join(follower: &Follower, brokers: &Brokers) -> bool {
     brokers.get(follower.node).is_some_and(|broker| {
         broker.is_active()
             && !follower.is_unreachable
+            && !follower.has_slow_disk
             && (follower.broker_epoch == -1 || follower.broker_epoch == broker.epoch)
     })
 }

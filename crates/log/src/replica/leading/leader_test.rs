@@ -725,3 +725,52 @@ fn a_follower_that_becomes_unreachable_before_it_joins_does_not_hold_the_high_wa
     assert_eq!(script.leader.propose_shrink_without(&[3], 15, &RULES, 10), None);
     assert_eq!(script.advance(), 15);
 }
+
+#[test]
+fn replicas_that_are_being_added_do_not_raise_the_minimum_isr() {
+    let rules = Rules { min_insync_replicas: 3, ..RULES };
+    let mut script = Script::new(&[1], rules, 10);
+    script.leader.update(&Registration { adding: [2, 3].into(), ..registration(&[1], 5, 8) });
+    assert_eq!((script.leader.check_before_append(&rules), script.advance()), (Ok(()), 10));
+    for (node, isr, partition_epoch) in [(2, &[1, 2][..], 9), (3, &[1, 2, 3], 10)] {
+        script.fetches(node, 10);
+        let proposal = script.expand(node).unwrap();
+        script.leader.on_answer(&proposal, Ok(&altered(isr, partition_epoch)));
+        assert_eq!(script.leader.check_before_append(&rules), Ok(()));
+    }
+    // The last response has ended the reassignment, although no metadata says so yet.
+    script.append(1);
+    script.now += 2 * rules.lag_ms_max;
+    script.fetches(2, 11);
+    let proposal = script.shrink().unwrap();
+    script.leader.on_answer(&proposal, Ok(&altered(&[1, 2], 11)));
+    assert_eq!(script.leader.check_before_append(&rules), Err(ErrorCode::NotEnoughReplicas));
+}
+
+#[test]
+fn a_follower_joins_only_when_it_has_caught_up_although_the_high_watermark_stands_still() {
+    let mut script = Script::new(&[1, 2], Rules { min_insync_replicas: 2, ..RULES }, 10);
+    assert_eq!(script.fetches(2, 10), 10);
+    script.leader.update(&registration(&[1], 5, 8));
+    script.append(90);
+    for offset in [10, 50, 99] {
+        script.now += 100;
+        assert_eq!((script.fetches(2, offset), script.expand(2)), (10, None));
+    }
+    script.append(5);
+    script.fetches(2, 100);
+    assert!(script.expand(2).is_some(), "it has what the leader had at its previous fetch");
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_stays_out_unless_the_minimum_isr_needs_it() {
+    for (min_insync_replicas, joins) in [(2, false), (3, true)] {
+        let rules = Rules { min_insync_replicas, ..FSYNC };
+        let mut script = Script::new(&[1, 2], rules, 10);
+        script.leader.set_slow_disk(3, true, &rules);
+        script.fetches_synced(3, 10, Some(10));
+        assert_eq!(script.expand(3).is_some(), joins);
+        script.append(1);
+        assert_eq!(script.fetches_synced(2, 11, Some(11)), if joins { 0 } else { 11 });
+    }
+}

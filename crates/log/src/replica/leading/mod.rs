@@ -9,6 +9,7 @@
 //!   `probe_schedule` decides which brokers are probed.
 //! - `unreachable`: shrinks ISRs early when a follower can reach the controller but not this broker.
 //! - `hung_disk`: hands partitions over when their log directory hangs. `hung_calls` judges its single disk calls.
+//! - `slow_disk`: leaves the ISRs while `sync_pace` finds a log directory slow and `sync_latencies` finds other replicas faster.
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
 
 mod alter_partition;
@@ -28,5 +29,8 @@ pub(super) mod predecessors;
 mod probe_schedule;
 pub(super) mod probes;
 pub(super) mod session_shards;
+mod slow_disk;
+pub(super) mod sync_latencies;
+mod sync_pace;
 mod taken_partitions;
 mod unreachable;

@@ -6,11 +6,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::State;
+use super::{Role, State};
 use crate::config::topic::Durability;
+use crate::metadata::NO_LEADER;
 use crate::replica::following::sync_notices::SyncNotices;
 use crate::replica::log_dirs::move_state::{Move, MoveSlot};
-use crate::replica::state::{Admission, MirrorState, OffsetLookups, Rebuild, RemovalState};
+use crate::replica::state::{
+    Admission, MirrorState, OffsetLookups, Rebuild, RemovalState, VerificationProgress,
+};
 use crate::storage::{AppendError, Log, StorageError, WriteMode};
 use crate::types::{LeaderEpoch, Ms, Offset};
 
@@ -116,6 +119,12 @@ impl State {
         self.follower.retract_notice(self.leader.key());
     }
 
+    /// True if this replica has led, and its successor may still have to fetch its last records.
+    pub(in crate::replica) fn is_handing_over(&self) -> bool {
+        matches!(self.role, Role::NotLeader { leader, .. } if leader != NO_LEADER)
+            && self.follower.has_leader_tail()
+    }
+
     /// How many offsets the log was behind the leader's high watermark at the last fetch.
     pub(in crate::replica) fn follower_lag(&self) -> u32 {
         self.follower.lag()
@@ -198,6 +207,10 @@ impl State {
 
     pub(in crate::replica) fn txn_index_rebuild(&mut self) -> &mut Rebuild {
         &mut self.txn_index
+    }
+
+    pub(in crate::replica) fn reassignment_verification(&mut self) -> &mut VerificationProgress {
+        &mut self.verification
     }
 
     pub(in crate::replica) fn lookups(&mut self) -> &mut OffsetLookups {

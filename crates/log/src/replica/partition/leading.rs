@@ -19,6 +19,10 @@ impl Partition {
     pub(super) fn set_role(&self, state: &mut State, role: Role) {
         let before = state.leadership().ok();
         state.role = role;
+        if before.is_some() {
+            let has_uncommitted = state.commit.high_watermark() < state.log_offsets().1;
+            state.follower.on_step_down(has_uncommitted);
+        }
         self.lock.role().publish(before, state.leadership().ok());
     }
 
@@ -39,14 +43,8 @@ impl Partition {
         if registration.leader_epoch < known {
             return;
         }
-        if let Some(before) = state.registration.replace(Arc::clone(registration))
-            && registration.leader == self.shared.node_id
-        {
-            // The metadata also shows the shrinks that the controller makes when it fences a broker.
-            let stats = &self.shared.stats;
-            stats.isr_shrinks.add(before.isr.iter().any(|id| !registration.isr.contains(id)).into());
-            stats.isr_expands.add(registration.isr.iter().any(|id| !before.isr.contains(id)).into());
-        }
+        self.count_isr_changes(&state, registration);
+        state.registration = Some(Arc::clone(registration));
         self.shared.hooks.on_registration(self, &mut state);
         if registration.leader != self.shared.node_id {
             let (leader, epoch) = (registration.leader, registration.leader_epoch);
@@ -77,15 +75,34 @@ impl Partition {
         if registration.recovering
             && is_reassigned
             && let Role::Leader(leader) = &mut state.role
-            && let Some(proposal) = leader.propose_recovered(self.shared.own_epoch())
+            && let Some(proposal) = leader.propose_unchanged(self.shared.own_epoch())
         {
             self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
+        self.shared.hooks.on_leading(self, &mut state);
         let rules = self.rules(&self.settings.load());
         self.advance(&mut state, &rules);
         // What a crash of the process has left unsynced must be synced before it may be read.
         let sync = state.log.needs_sync(rules.durability);
         self.unlock(state, sync);
+    }
+
+    /// Leaves an elected replica without a role while it copies records from others. Followers get UNKNOWN_LEADER_EPOCH meanwhile, and retry.
+    pub(in crate::replica) fn defer_leadership(&self, state: &mut State, registration: &Arc<Registration>) {
+        assert!(matches!(state.role, Role::NotLeader { .. }), "only a follower defers its leadership");
+        self.count_isr_changes(state, registration);
+        state.role = Role::NotLeader { leader: NO_LEADER, epoch: -1 };
+        state.registration = Some(Arc::clone(registration));
+    }
+
+    /// The metadata also shows the shrinks that the controller makes when it fences a broker.
+    fn count_isr_changes(&self, state: &State, after: &Registration) {
+        let Some(before) = state.registration().filter(|_| after.leader == self.shared.node_id) else {
+            return;
+        };
+        let stats = &self.shared.stats;
+        stats.isr_shrinks.add(before.isr.iter().any(|id| !after.isr.contains(id)).into());
+        stats.isr_expands.add(after.isr.iter().any(|id| !before.isr.contains(id)).into());
     }
 
     /// Begins a leader epoch.
@@ -218,6 +235,12 @@ impl Partition {
     /// Draws the conclusions from news of a follower: a higher high watermark, or one more replica in sync.
     fn follower_moved(self: &Arc<Self>, state: &mut State, node: NodeId) {
         let rules = self.rules(&self.settings.load());
+        if let (Role::Leader(leader), Some(registration)) = (&mut state.role, &state.registration)
+            && !leader.isr().contains(&node)
+        {
+            let is_slow = self.shared.sync_latencies.keeps_out(node, registration);
+            leader.set_slow_disk(node, is_slow, &rules);
+        }
         self.advance(state, &rules);
         // The previous leader does not ask a new ISR member for confirmation, so none may join while that leader may still serve.
         if self.check_handover(state).is_err() {
@@ -264,6 +287,7 @@ impl Partition {
             self.send_shrink(leader, proposal, end);
         }
         self.lead_no_longer_if_damaged(&mut state);
+        self.shared.hooks.on_leading(self, &mut state);
         // Whoever might have joined, and has held the high watermark for that, may have been silent for too long.
         self.advance(&mut state, &rules);
     }
@@ -290,6 +314,14 @@ impl Partition {
                 "Leaving the ISR of {} because this replica is corrupt, so that another broker leads",
                 self.name()
             );
+            self.shared.isr_changes.add(Arc::clone(self), proposal);
+        }
+    }
+
+    /// Asks the controller to end the reassignment, unless another change of the ISR is pending.
+    pub(in crate::replica) fn confirm_reassignment(self: &Arc<Self>, state: &mut State) {
+        let proposal = state.role.as_leader().and_then(|it| it.propose_unchanged(self.shared.own_epoch()));
+        if let Some(proposal) = proposal {
             self.shared.isr_changes.add(Arc::clone(self), proposal);
         }
     }

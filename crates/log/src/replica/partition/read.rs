@@ -67,6 +67,9 @@ impl Partition {
         {
             return (PartitionRead::failed(no_lease), None);
         }
+        if read.follower.is_some() && matches!(state.role, Role::NotLeader { .. }) {
+            self.shared.handovers.note_read(self.shared.now());
+        }
         if let Some(node) = read.rack.and_then(|rack| self.preferred_replica(&state, rack, read.offset))
             && state.check_leader_epoch(read.current_leader_epoch).is_ok()
         {

@@ -9,7 +9,7 @@ use crate::replica::leading::leader::Leader;
 use crate::replica::log_dirs::move_state::MoveSlot;
 use crate::replica::state::{
     Admission, CommitState, Damage, FirstBatches, FollowerState, LeaderState, LocalLog, MirrorState,
-    OffsetLookups, PartitionChange, Rebuild, RemovalState, SessionNews,
+    OffsetLookups, PartitionChange, Rebuild, RemovalState, SessionNews, VerificationProgress,
 };
 use crate::schema::mirror::TopicState;
 use crate::storage::Log;
@@ -35,6 +35,7 @@ pub(in crate::replica) struct State {
     /// The offset and time indexes of closed segments.
     pub(super) index: Rebuild,
     pub(super) moving: MoveSlot,
+    pub(super) verification: VerificationProgress,
     #[cfg(any(test, feature = "sim"))]
     pub(super) read_count: usize,
 }
@@ -79,6 +80,7 @@ impl State {
             txn_index: Rebuild::default(),
             index: Rebuild::default(),
             moving: MoveSlot::default(),
+            verification: VerificationProgress::default(),
             #[cfg(any(test, feature = "sim"))]
             read_count: 0,
         }
@@ -149,13 +151,6 @@ impl State {
     /// True if `me` is in sync, or eligible (KIP-966), as the metadata have it: it may be elected.
     pub(in crate::replica) fn may_elect(&self, me: NodeId) -> bool {
         self.registration.as_ref().is_some_and(|known| known.isr.contains(&me) || known.elr.contains(&me))
-    }
-
-    /// Leaves an elected replica without a role while it compares log ends. Followers get UNKNOWN_LEADER_EPOCH meanwhile, and retry.
-    pub(in crate::replica) fn defer_leadership(&mut self, registration: &Arc<Registration>) {
-        assert!(matches!(self.role, Role::NotLeader { .. }), "only a follower defers its leadership");
-        self.role = Role::NotLeader { leader: NO_LEADER, epoch: -1 };
-        self.registration = Some(Arc::clone(registration));
     }
 
     /// What is appended and waits for the replicas goes on to wait; that this broker syncs it says nothing any more.

@@ -13,11 +13,13 @@ pub(in crate::replica) struct FollowerState {
     notices: Option<Arc<SyncNotices>>,
     validated_epoch: LeaderEpoch,
     lag: u32,
+    /// This replica has led, and no later leader is known to have its uncommitted records.
+    has_leader_tail: bool,
 }
 
 impl FollowerState {
     pub(in crate::replica) fn new() -> FollowerState {
-        FollowerState { notices: None, validated_epoch: NOT_VALIDATED, lag: 0 }
+        FollowerState { notices: None, validated_epoch: NOT_VALIDATED, lag: 0, has_leader_tail: false }
     }
 
     pub(in crate::replica) fn notices(&self) -> Option<&Arc<SyncNotices>> {
@@ -35,6 +37,16 @@ impl FollowerState {
     /// Records that the leader of `epoch` has found this log to be a prefix of its own.
     pub(in crate::replica) fn validate(&mut self, epoch: LeaderEpoch) {
         self.validated_epoch = epoch;
+        self.has_leader_tail = false;
+    }
+
+    /// Records the end of a leader epoch in which this replica has led.
+    pub(in crate::replica) fn on_step_down(&mut self, has_uncommitted_records: bool) {
+        self.has_leader_tail = has_uncommitted_records;
+    }
+
+    pub(in crate::replica) fn has_leader_tail(&self) -> bool {
+        self.has_leader_tail
     }
 
     /// Requires a new validation, because the log was truncated or is about to be.

@@ -24,6 +24,7 @@ mod removal;
 mod schema_rules;
 mod session_news;
 mod sync_schedule;
+mod verification_progress;
 
 pub(super) use admission::Admission;
 pub(super) use commit_state::CommitState;
@@ -40,3 +41,4 @@ pub(super) use rebuild::Rebuild;
 pub(super) use removal::RemovalState;
 pub(super) use schema_rules::SchemaRules;
 pub use session_news::SessionNews;
+pub(super) use verification_progress::VerificationProgress;

@@ -134,6 +134,33 @@ impl<'a> Verifier<'a> {
         Ok(None)
     }
 
+    /// A job for the first unverified bytes in the segment that holds `from` or in a later one, and the base offset of that segment.
+    pub(crate) fn verify_job_from(
+        &mut self,
+        from: Offset,
+    ) -> Result<Option<(VerifyJob, Offset)>, StorageError> {
+        self.log.ready()?;
+        let first = self.log.segments().floor(from.max(self.log.offsets().local_start()));
+        for i in first..self.log.segments().len() {
+            let Some(segment) = self.log.segments().get(i) else { break };
+            let base = segment.base;
+            if let Some(range) = segment.verified.first_unverified(0..segment.size) {
+                return Ok(Some((self.job_for(i, range, 0)?, base)));
+            }
+            self.verify_segment_end(base)?;
+        }
+        Ok(None)
+    }
+
+    /// Has every byte of the log verified again before it is served.
+    pub(crate) fn distrust_all(&mut self) {
+        for i in 0..self.log.segments().len() {
+            if let Some(segment) = self.log.segments_mut().1.get_mut(i) {
+                segment.verified.distrust(0..segment.size);
+            }
+        }
+    }
+
     /// A job that confirms or refutes the corruption that `fault` reports in a segment.
     pub(crate) fn verify_job_for(&mut self, fault: &StorageError) -> Result<Option<VerifyJob>, StorageError> {
         self.log.ready()?;

@@ -39,6 +39,9 @@ mod secured;
 #[path = "slow_cluster_test.rs"]
 mod slow_cluster;
 
+#[path = "slow_disk_test.rs"]
+mod slow_disk;
+
 #[path = "tiered_test.rs"]
 mod tiered;
 

@@ -42,6 +42,7 @@ fn condition(
     min_isr: i64,
 ) -> Option<Condition> {
     let (isr, replicas) = (partition.isr_nodes.len(), partition.replica_nodes.len());
+    let factor = replicas.saturating_sub(leader.map_or(0, |it| it.adding.len()));
     Some(if partition.leader_id.0 < 0 {
         ("NO_LEADER", Severity::Problem, "Partitions have no leader, so reads and writes fail.")
     } else if leader.is_some_and(|it| it.has_missing_files) {
@@ -54,13 +55,13 @@ fn condition(
             Severity::Problem,
             "Partitions have no disk space left on their leader, so writes fail.",
         )
-    } else if leader.is_some_and(|it| it.is_under_min_isr) || min_isr.min(replicas as i64) > isr as i64 {
+    } else if leader.is_some_and(|it| it.is_under_min_isr) || min_isr.min(factor as i64) > isr as i64 {
         (
             "UNDER_MIN_ISR",
             Severity::Problem,
             "Partitions have an ISR below min.insync.replicas, so acks=all writes fail.",
         )
-    } else if isr + leader.map_or(0, |it| it.adding.len()) < replicas {
+    } else if isr < factor {
         ("UNDER_REPLICATED", Severity::Warning, "Partitions have replicas outside the ISR.")
     } else {
         return None;

@@ -1,0 +1,232 @@
+//! Lets a new leader fetch the last records of a previous leader that is still running, so that a planned change loses none.
+//!
+//! A leader acknowledges `acks=1` before any follower has the records. If its successor began to lead with its own log, the previous leader
+//! would truncate them. So after a preferred election, a reassignment or a controlled shutdown, the elected replica
+//!
+//! 1. asks the previous leader for its log end offset. That broker responds only in the new leader epoch, in which it appends nothing;
+//! 2. fetches up to that offset;
+//! 3. begins to lead. Until then no replica truncates, because none gets a response from a leader.
+//!
+//! The requests are those of [`super::tail_recovery`]. The controller does not delete the previous leader's replica meanwhile, and a
+//! broker that shuts down keeps serving them. A leader that was fenced, or has left the ISR because of its disk, is not waited for.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::deferred_leader::{DeferredLeader, fetch_position, single_fetch};
+use super::handover_fetches::RESPONSE_WAIT;
+use crate::config::internal_topics::INTERNAL_TOPICS;
+use crate::config::topic::Durability;
+use crate::metadata::{NO_LEADER, Partition as Registration};
+use crate::replica::following::leader_endpoint::{FetchedPartition, LeaderEndpoint};
+use crate::replica::manager::ReplicaManager;
+use crate::replica::partition::{Partition, State};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
+
+/// The longest that a partition stays without a leader for its handover.
+const HANDOVER_MAX: Duration = Duration::from_secs(10);
+/// Requests wait this long for a handover, which usually takes one or two round trips. A client that is rejected backs off for longer.
+const REQUESTS_WAIT: Duration = Duration::from_millis(100);
+/// The pause before a request is repeated. It doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+type Source = (NodeId, Arc<dyn LeaderEndpoint>);
+
+/// The running replicas that may have acknowledged records which this one lacks. `state` still has the registration before `elected`.
+pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &Registration) -> Vec<NodeId> {
+    let (me, brokers) = (partition.shared().node_id, partition.shared().brokers.load());
+    let Some(before) = state.registration().filter(|it| ![me, NO_LEADER].contains(&it.leader)) else {
+        return Vec::new();
+    };
+    // Coordinators and mirrors acknowledge only committed records.
+    let has_only_acks_all = INTERNAL_TOPICS.contains(&&**partition.topic()) || partition.mirrored().is_some();
+    if has_only_acks_all || elected.recovering || state.is_corrupt() {
+        return Vec::new();
+    }
+    // A leader that has not served this replica may have been replaced during its own handover.
+    let is_only_one =
+        state.is_validated_in(before.leader_epoch) && elected.leader_epoch == before.leader_epoch + 1;
+    let is_running = |node: &NodeId| {
+        brokers
+            .get(*node)
+            .is_some_and(|it| it.in_controlled_shutdown || (!it.fenced && elected.isr.contains(node)))
+    };
+    let others =
+        elected.replicas.iter().copied().filter(|node| !is_only_one && ![me, before.leader].contains(node));
+    // The latest leader comes first, because its log continues that of the others.
+    std::iter::once(before.leader)
+        .filter(|node| elected.is_on(*node))
+        .chain(others)
+        .filter(is_running)
+        .collect()
+}
+
+/// The task of one partition in one leader epoch.
+pub(super) struct Handover {
+    leader: DeferredLeader,
+    deadline: Instant,
+}
+
+impl Handover {
+    pub(super) fn start(leader: DeferredLeader, sources: Vec<Source>) {
+        let partition = Arc::clone(&leader.partition);
+        // The previous leaders can be asked to step down at the same time.
+        partition.shared().predecessors.begin();
+        partition.state_lock().begin_role_change();
+        let own_end = partition.log_offsets().1;
+        let handover = Handover { leader, deadline: Instant::now() + HANDOVER_MAX };
+        partition.shared().tasks.clone().spawn("leader handover", async move {
+            let mut running = pin!(handover.run(own_end, &sources));
+            let is_done = timeout(REQUESTS_WAIT, &mut running).await.is_ok();
+            partition.state_lock().end_role_change();
+            if !is_done {
+                running.await;
+            }
+        });
+    }
+
+    async fn run(&self, mut own_end: Offset, sources: &[Source]) {
+        let name = self.leader.partition.name();
+        for source in sources {
+            let node = source.0;
+            // No replica has records of the new epoch, so each reports where its log diverges from it.
+            let reported = self.fetch(source, own_end, self.leader.epoch).await.and_then(|it| it.diverging);
+            match reported {
+                Some((_, end)) => {
+                    while own_end < end
+                        && let Some(next) = self.copy_from(source).await
+                    {
+                        own_end = next;
+                    }
+                    if own_end < end && self.is_current() {
+                        tracing::warn!(
+                            "Leading {name} without offsets {own_end} to {} of broker {node}, which could not be fetched. Records \
+                             among them that were acknowledged with acks=1 are lost",
+                            end - 1
+                        );
+                    }
+                }
+                None if self.is_current() => tracing::info!(
+                    "Leading {name} from offset {own_end}: broker {node}, which may have led it last, did not report its log end offset"
+                ),
+                None => {}
+            }
+        }
+        let leader = self.leader.clone();
+        self.leader.partition.dir_work().run_write(move || leader.finish()).await;
+    }
+
+    /// Appends the next records of `source`, and returns the new log end offset. `None` if its log does not continue this one.
+    async fn copy_from(&self, source: &Source) -> Option<Offset> {
+        let (leader, work) = (self.leader.clone(), self.leader.partition.dir_work());
+        let (offset, last_epoch) = work.run_read(move || leader.with_state(fetch_position)).await??;
+        let fetched = self.fetch(source, offset, last_epoch).await.filter(|it| it.diverging.is_none())?;
+        let leader = self.leader.clone();
+        let append = move || {
+            let appended = |state: &mut State| {
+                let is_appended = leader.append(state, &fetched);
+                is_appended
+                    .then(|| (state.log_offsets().1, state.needs_sync_after_append(Durability::Replicated)))
+            };
+            let (end, is_new_log) = leader.with_state(appended)??;
+            // Other appends are synced when the replica begins to lead.
+            if is_new_log {
+                leader.partition.request_sync();
+            }
+            Some(end)
+        };
+        work.run_write(append).await?
+    }
+
+    /// Fetches until `source` returns records or a diverging epoch. `None` if it does not in time, or never will.
+    async fn fetch(
+        &self,
+        source: &Source,
+        offset: Offset,
+        last_epoch: LeaderEpoch,
+    ) -> Option<FetchedPartition> {
+        let partition = &self.leader.partition;
+        let (shared, mut pause, mut failures) = (partition.shared(), PAUSE_MIN, 0);
+        let from = single_fetch(partition.key(), self.leader.epoch, offset, last_epoch).partitions.remove(0);
+        let mut deadline = Instant::now() + RESPONSE_WAIT;
+        loop {
+            let mut response = shared.handovers.fetch(&shared.tasks, source, from.clone());
+            let response = loop {
+                if Instant::now() >= deadline.min(self.deadline)
+                    || !self.is_current()
+                    || self.is_gone(source.0, failures)
+                {
+                    return None;
+                }
+                if let Ok(response) = timeout(PAUSE_MAX, &mut response).await {
+                    break response;
+                }
+            };
+            match response.as_ref().map(|it| it.error) {
+                Ok(ErrorCode::None) => {
+                    if let Some(fetched) =
+                        response.ok().filter(|it| it.diverging.is_some() || !it.records.is_empty())
+                    {
+                        return Some(fetched);
+                    }
+                    // Other partitions have filled the response, or the records are being verified.
+                    deadline = Instant::now() + RESPONSE_WAIT;
+                }
+                // One of the two brokers has not applied the latest election yet.
+                Ok(
+                    ErrorCode::UnknownLeaderEpoch | ErrorCode::UnknownTopicId | ErrorCode::FencedLeaderEpoch,
+                ) => {}
+                Ok(_) => return None,
+                Err(_) => failures += 1,
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// A broker that shuts down is fenced before it exits. One request can fail on a connection to its previous process.
+    fn is_gone(&self, node: NodeId, failures: u32) -> bool {
+        let brokers = self.leader.partition.shared().brokers.load();
+        brokers.get(node).is_none_or(|it| it.fenced && (!it.in_controlled_shutdown || failures > 1))
+    }
+
+    fn is_current(&self) -> bool {
+        // The lock can be held during a disk call.
+        let pending = self.leader.partition.deferred_election().try_lock();
+        pending.is_none_or(|pending| pending.is_pending_in(self.leader.epoch))
+    }
+}
+
+/// Waits until the new leaders of this broker's partitions have its last records, or have stopped fetching them.
+pub(in crate::replica) async fn until_handed_over(replicas: &ReplicaManager) {
+    let topics = replicas.topics();
+    let mut partitions: Vec<_> = topics.iter().flat_map(|topic| topic.iter()).collect();
+    let (began, mut pause) = (replicas.now(), PAUSE_MIN);
+    loop {
+        partitions.retain(|it| {
+            it.published_role().is_outdated()
+                || it.state_lock().try_lock().is_none_or(|state| state.is_handing_over())
+        });
+        let Some(first) = partitions.first() else { return };
+        let (now, last_read) = (replicas.now(), replicas.shared.handovers.last_read().max(began));
+        if now - last_read >= RESPONSE_WAIT.as_millis() as Ms || now - began >= HANDOVER_MAX.as_millis() as Ms
+        {
+            return tracing::warn!(
+                "Shutting down although the new leaders of {} partitions, such as {}, have not shown that they have the last records. \
+                 Records that were acknowledged with acks=1 may be lost",
+                partitions.len(),
+                first.name()
+            );
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+#[cfg(test)]
+#[path = "handover_test.rs"]
+mod tests;

@@ -1,0 +1,56 @@
+use super::*;
+use crate::replica::ProduceWaitSlot;
+use crate::replica::test_cluster::Cluster;
+
+/// A cluster whose leader, broker 1, has three records that its followers lack.
+async fn with_unreplicated_tail() -> Arc<Cluster> {
+    let cluster = Cluster::with_partition(Durability::Fsync, 2);
+    cluster.produce_each(1, 0..2).await;
+    cluster.until_equal().await;
+    cluster.state.lock().cut_off = vec![2, 3];
+    for _ in 0..3 {
+        cluster.append(1, "tail", &mut ProduceWaitSlot::default()).unwrap();
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_has_every_record_of_one_that_is_still_running() {
+    for elections in [&[2][..], &[2, 3], &[2, 2], &[2, 1, 3]] {
+        let cluster = with_unreplicated_tail().await;
+        let records = cluster.content(1);
+        elections.iter().for_each(|&leader| cluster.elect(leader, &[1, 2, 3]));
+        cluster.state.lock().cut_off.clear();
+        let leader = *elections.last().unwrap();
+        cluster.until("the handover", |cluster| cluster.partition(leader).is_leader()).await;
+        until_handed_over(&cluster.manager(1)).await;
+        cluster.until_equal().await;
+        assert_eq!(cluster.content(leader), records, "{elections:?}");
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_previous_leader_that_has_not_applied_the_election_is_waited_for_up_to_a_limit() {
+    let cluster = with_unreplicated_tail().await;
+    cluster.state.lock().uninformed = vec![1];
+    cluster.elect(2, &[1, 2, 3]);
+    cluster.state.lock().cut_off.clear();
+    let began = Instant::now();
+    cluster.until("the handover", |cluster| cluster.partition(2).is_leader()).await;
+    assert!((RESPONSE_WAIT..HANDOVER_MAX).contains(&began.elapsed()), "{:?}", began.elapsed());
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_fenced_or_has_left_the_isr_is_not_waited_for() {
+    for is_fenced in [false, true] {
+        let cluster = with_unreplicated_tail().await;
+        if is_fenced {
+            cluster.crash(1, false).await;
+        }
+        cluster.elect(2, if is_fenced { &[1, 2, 3] } else { &[2, 3] });
+        assert!(cluster.partition(2).is_leader());
+        cluster.stop().await;
+    }
+}

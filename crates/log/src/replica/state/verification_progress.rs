@@ -1,0 +1,12 @@
+//! How far a leader has verified its log for a reassignment.
+
+use crate::types::LeaderEpoch;
+
+/// A result holds for one leader epoch, which the end of the reassignment ends too.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(in crate::replica) enum VerificationProgress {
+    #[default]
+    NotStarted,
+    Running(LeaderEpoch),
+    Intact(LeaderEpoch),
+}
