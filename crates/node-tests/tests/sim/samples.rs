@@ -43,3 +43,9 @@ fn a_schema_registry_passes() {
     let seed = run_seed();
     assert_eq!(cluster::schema_registry::run(seed).violation, None, "cargo dev sim --registry --seed {seed}");
 }
+
+#[test]
+fn planned_work_passes() {
+    let seed = run_seed();
+    assert_eq!(cluster::planned_work::run(seed).violation, None, "cargo dev sim --planned --seed {seed}");
+}

@@ -16,6 +16,8 @@ mod internal_corruption;
 mod latency;
 mod member;
 mod metadata_disk;
+#[doc(hidden)]
+pub mod planned_work;
 #[cfg(feature = "schema-registry")]
 pub mod schema_registry;
 pub(super) mod security;

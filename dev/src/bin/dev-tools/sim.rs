@@ -40,6 +40,9 @@ pub(crate) struct Args {
     /// Runs clusters with the clients of the schema registry
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "bug"])]
     registry: bool,
+    /// Runs clusters without faults, in which partitions move, leaders are elected and brokers restart
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "bug"])]
+    planned: bool,
     /// Leaves out kinds of clients that came later, as the tests do with the first seeds that found bugs
     #[arg(long)]
     few_kinds: bool,
@@ -135,6 +138,8 @@ pub(crate) fn run(args: &Args) -> bool {
             shown = format!("mirror seed {seed}");
         } else if args.registry {
             shown = format!("registry seed {seed}");
+        } else if args.planned {
+            shown = format!("planned work seed {seed}");
         }
         if runs == 1 {
             println!("{shown}");
@@ -146,6 +151,7 @@ pub(crate) fn run(args: &Args) -> bool {
             }
             None if args.mirror => mirror::run(seed),
             None if args.registry => cluster::schema_registry::run(seed),
+            None if args.planned => cluster::planned_work::run(seed),
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -175,6 +181,7 @@ pub(crate) fn run(args: &Args) -> bool {
             let mode = if args.mirror { " --mirror" } else { "" };
             let command = match args.registry {
                 true => format!("cargo dev sim --registry --seed {seed}"),
+                false if args.planned => format!("cargo dev sim --planned --seed {seed}"),
                 false => format!("{}{mode}{bug}", outcome.command()),
             };
             println!("seed {seed}: {violation}\n  again: {command}");

@@ -3,6 +3,7 @@
 mod cluster;
 mod episodes;
 mod mirror;
+mod planned_work;
 mod schema_registry;
 mod storage;
 mod tiering;

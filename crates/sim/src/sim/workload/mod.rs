@@ -10,6 +10,7 @@ mod fetch;
 pub mod in_sync;
 pub mod join;
 pub mod lag;
+pub(super) mod ledger;
 mod membership;
 pub(super) mod mirrored;
 pub mod outputs;
