@@ -162,6 +162,14 @@ pub trait File: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Drops a range from the page cache after writing out its dirty pages, so that reads return what the device has. Returns false if a
+    /// page may have stayed. An error counts as a failed sync. Blocks.
+    #[doc(hidden)]
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        let _: (u64, u64) = (offset, len);
+        Ok(false)
+    }
+
     /// Has the system remember the file from here on, for [`File::is_intact`]. Where it cannot, nothing happens.
     fn mark_intact(&self);
     /// True if the system has had the file in its memory ever since [`File::mark_intact`], in this process or an earlier one: all that

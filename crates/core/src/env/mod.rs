@@ -28,6 +28,7 @@ mod os_object_store;
 pub mod process;
 mod read_buffer;
 mod reserved_port;
+pub mod rewrite;
 pub mod rng;
 pub mod shortage;
 pub mod signal;

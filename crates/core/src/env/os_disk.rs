@@ -59,6 +59,10 @@ pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     fn check_write_back(file: &std::fs::File) -> io::Result<()> {
         Self::sync_data(file)
     }
+    /// A platform that cannot drop pages returns false.
+    fn evict(_: &std::fs::File, _offset: u64, _len: u64) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Excludes Kafka from a file that the caller has locked with `flock`. Java takes record locks, which on Linux do not conflict
     /// with `flock`, so Kafka and ottla could otherwise write to the same logs.
     fn lock_for_java(file: &std::fs::File) -> io::Result<()>;
@@ -388,6 +392,14 @@ impl<P: Platform> File for OsFile<P> {
             return self.sync();
         }
         self.mark.sync(&file, || self.cached.check(|| P::check_write_back(&file)))
+    }
+
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        let (file, mut is_evicted) = (self.cached.get()?, false);
+        let evict = || P::evict(&file, offset, len).map(|evicted| is_evicted = evicted);
+        // The write-out consumes a write-back error, which must not pass for a full disk that the caller may ignore.
+        self.mark.sync(&file, || self.cached.check(evict)).map_err(io::Error::other)?;
+        Ok(is_evicted)
     }
 
     fn mark_intact(&self) {

@@ -14,6 +14,8 @@
 //! A failed sync behaves as on Linux. The sectors that it should have written are marked clean: reads return them from the page cache,
 //! also after [`SimDisk::kill`], and later syncs succeed without writing them. Only a new write makes a sector dirty again. The file keeps
 //! its length, so after [`SimDisk::crash`] or [`SimDisk::evict_clean_pages`] those sectors read as zeros, or as their older content.
+//! As on ext4, a sector that the device never had is not even stored by a new write, unless it was evicted or truncated first or the write
+//! is direct.
 //!
 //! A file takes room up to the last byte that was written or reserved. It gives that back where it is cut, and all of it once it has no
 //! name any more and nobody has it open. What it was lengthened by takes none.
@@ -98,6 +100,8 @@ struct FileNode {
     sync_interrupted: bool,
     /// Sectors that a failed sync marked clean without writing them.
     lost: BTreeSet<usize>,
+    /// Those of them that the device never had. Their extent stays unwritten whatever is written to their cached page.
+    unwritten: BTreeSet<usize>,
 }
 
 impl FileNode {
@@ -116,21 +120,59 @@ impl FileNode {
 
     /// Marks the dirty sectors clean without writing them. The length is metadata, which the next journal commit still writes.
     fn fail_write_back(&mut self) {
-        self.lost.extend(self.pending.iter().flat_map(sectors).map(|(at, _)| at / SECTOR_BYTES));
+        for sector in self.pending.iter().flat_map(sectors).map(|(at, _)| at / SECTOR_BYTES) {
+            self.lost.insert(sector);
+            let stored = self.durable.get(sector * SECTOR_BYTES..).unwrap_or_default();
+            if stored.iter().take(SECTOR_BYTES).all(|byte| *byte == 0) {
+                self.unwritten.insert(sector);
+            }
+        }
         self.pending.retain(|op| matches!(op, FileOp::SetLen(_)));
         self.pending.push(FileOp::SetLen(self.content.len()));
     }
 
     /// Marks a range dirty. A sector is written as a whole, including bytes that a failed sync left in the page cache.
     fn dirty(&mut self, range: Range<usize>) {
+        let touched = range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES);
         let (mut from, mut to) = (range.start, range.end);
-        for sector in range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES) {
+        for sector in touched.clone().filter(|sector| !self.unwritten.contains(sector)) {
             if !range.is_empty() && self.lost.remove(&sector) {
                 from = from.min(sector * SECTOR_BYTES);
                 to = to.max(((sector + 1) * SECTOR_BYTES).min(self.content.len()));
             }
         }
-        self.pending.push(FileOp::Write { at: from, bytes: self.content[from..to].to_vec() });
+        let write =
+            |from: usize, to: usize| FileOp::Write { at: from, bytes: self.content[from..to].to_vec() };
+        for hole in self.unwritten.range(touched).map(|sector| sector * SECTOR_BYTES) {
+            self.pending.extend((from < hole).then(|| write(from, hole)));
+            from = hole + SECTOR_BYTES;
+        }
+        // A write that ends in an unwritten sector still lengthens the file.
+        self.pending.push(if from <= to { write(from, to) } else { FileOp::SetLen(self.content.len()) });
+    }
+
+    fn set_len(&mut self, len: usize) {
+        self.content.resize(len, 0);
+        self.room = self.room.min(len);
+        self.pending.push(FileOp::SetLen(len));
+        for sectors in [&mut self.lost, &mut self.unwritten] {
+            sectors.retain(|sector| sector * SECTOR_BYTES < len);
+        }
+    }
+
+    /// Replaces the lost sectors that begin in `range` with what the device has.
+    fn evict(&mut self, range: Range<usize>) {
+        if self.lost.is_empty() {
+            return;
+        }
+        let mut stored = self.durable.clone();
+        self.pending.iter().for_each(|op| op.apply(&mut stored));
+        stored.resize(self.content.len(), 0);
+        for sector in self.lost.extract_if(.., |sector| range.contains(&(sector * SECTOR_BYTES))) {
+            self.unwritten.remove(&sector);
+            let [from, to] = [sector, sector + 1].map(|sector| stored.len().min(sector * SECTOR_BYTES));
+            self.content[from..to].copy_from_slice(&stored[from..to]);
+        }
     }
 }
 
@@ -195,6 +237,7 @@ struct State {
     has_room_for_syncs: bool,
     has_room_to_overwrite: bool,
     is_in_memory: bool,
+    are_pages_pinned: bool,
     faults: Vec<Fault>,
     descriptors: DescriptorShortage,
     locks: BTreeSet<Ino>,
@@ -230,6 +273,7 @@ impl SimDisk {
             has_room_for_syncs: true,
             has_room_to_overwrite: true,
             is_in_memory: true,
+            are_pages_pinned: false,
             faults: Vec::new(),
             descriptors: DescriptorShortage::default(),
             locks: BTreeSet::new(),
@@ -427,11 +471,13 @@ impl SimDisk {
 
     /// The kernel drops its clean pages, as under memory pressure: what a failed sync did not write can no longer be read.
     pub fn evict_clean_pages(&self) {
-        for file in self.state.lock().files().filter(|file| !file.lost.is_empty()) {
-            file.lost.clear();
-            file.content = file.durable.clone();
-            file.pending.iter().for_each(|op| op.apply(&mut file.content));
-        }
+        self.state.lock().files().for_each(|file| file.evict(0..usize::MAX));
+    }
+
+    /// Whether [`File::evict`] fails to drop pages, as when sockets or mappings hold them.
+    #[doc(hidden)]
+    pub fn set_pages_pinned(&self, are: bool) {
+        self.state.lock().are_pages_pinned = are;
     }
 
     /// The process that had files open and locked is gone, and nothing else has happened.
@@ -464,6 +510,7 @@ impl FileNode {
     fn survive(&mut self, rng: &mut Rng) {
         (self.intact, self.sync_interrupted) = (false, false);
         self.lost.clear();
+        self.unwritten.clear();
         let mode = rng.below(5);
         let pending = std::mem::take(&mut self.pending);
         let mut len = self.durable.len();
@@ -1171,6 +1218,9 @@ impl File for SimFile {
             }
             put(&mut file.content, at, &bytes);
             file.room = file.room.max(at + bytes.len());
+            if self.is_direct {
+                file.unwritten.retain(|sector| !(at..at + bytes.len()).contains(&(sector * SECTOR_BYTES)));
+            }
             file.dirty(at..at + bytes.len());
             if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         })
@@ -1192,9 +1242,7 @@ impl File for SimFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         assert!(self.writable, "{} was opened to read", self.name);
         self.with(Call::Write, |file, _, _| {
-            file.content.resize(len as usize, 0);
-            file.room = file.room.min(len as usize);
-            file.pending.push(FileOp::SetLen(len as usize));
+            file.set_len(len as usize);
             Ok(())
         })
     }
@@ -1224,6 +1272,16 @@ impl File for SimFile {
                 file.write_back();
             }
             Ok(())
+        })
+    }
+
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        let is_pinned = self.disk.state.lock().are_pages_pinned;
+        self.with(Call::Read, |file, _, _| {
+            if !is_pinned {
+                file.evict(offset as usize..offset.saturating_add(len) as usize);
+            }
+            Ok(!is_pinned)
         })
     }
 
@@ -1260,9 +1318,8 @@ impl File for SimFile {
             _ => 0,
         };
         self.with(Call::Write, |file, _, _| {
-            file.content.resize(len as usize, 0);
-            (file.room, file.modified) = (file.room.min(file.content.len()), modified);
-            file.pending.push(FileOp::SetLen(file.content.len()));
+            file.set_len(len as usize);
+            file.modified = modified;
             Ok(())
         })
     }

@@ -155,21 +155,25 @@ fn sectors_of_a_failed_sync_are_readable_after_a_restart_and_durable_only_if_rew
     for evicts in [false, true] {
         let disk = SimDisk::new();
         let file = disk.open(path("/f"), OpenMode::CreateNew).unwrap();
-        disk.sync_dir(path("/")).unwrap();
+        file.write_at(0, &[IoSlice::new(&[2; 1024])]).unwrap();
+        disk.settle();
         disk.inject(Fault { path_contains: "/f".into(), call: Call::Sync, after: 0, times: 1 });
-        file.write_at(0, &[IoSlice::new(&[1; 1024])]).unwrap();
+        file.write_at(0, &[IoSlice::new(&[1; 2048])]).unwrap();
         assert!(file.sync().is_err());
         disk.kill();
-        assert_eq!(read_file(&disk, path("/f"), 1024).unwrap(), [1; 1024]);
+        assert_eq!(read_file(&disk, path("/f"), 2048).unwrap(), [1; 2048]);
         let file = disk.open(path("/f"), OpenMode::Write).unwrap();
-        file.write_at(600, &[IoSlice::new(&[1])]).unwrap();
+        // The first sector is not written again. The last two are new to the device, and only one of them is evicted.
+        assert!(file.evict(1536, 512).unwrap());
+        file.write_at(600, &[IoSlice::new(&[1; 1448])]).unwrap();
         file.sync().unwrap();
         disk.settle();
         match evicts {
             true => disk.evict_clean_pages(),
             false => disk.crash(&mut Rng::new(1)),
         }
-        assert_eq!(read_file(&disk, path("/f"), 1024).unwrap(), [[0; 512], [1; 512]].concat());
+        let expected = [[2; 512], [1; 512], [0; 512], [1; 512]].concat();
+        assert_eq!(read_file(&disk, path("/f"), 2048).unwrap(), expected);
     }
 }
 

@@ -139,6 +139,10 @@ impl File for BrokenFile {
         }
     }
 
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        self.file.evict(offset, len)
+    }
+
     fn mark_intact(&self) {
         self.file.mark_intact();
     }

@@ -16,7 +16,7 @@ use crate::quorum::types::{
     Entry, EntryPayload, Membership, Payload, RaftId, Records, Voter, log_id, membership,
 };
 use crate::schema::quorum::KRaftVersionRecord;
-use crate::sim::disk::SimDisk;
+use crate::sim::disk::{Call, Fault, SimDisk};
 use crate::types::Rng;
 use crate::wire::batch::Batch;
 use crate::wire::control::ControlType;
@@ -398,6 +398,31 @@ fn a_power_loss_while_entries_are_written_takes_only_those() {
         let log = open().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         let left = indexes(&log);
         assert!(left.len() >= 3 && left.iter().copied().eq(0..left.len() as u64), "seed {seed}: {left:?}");
+    }
+}
+
+#[test]
+fn entries_that_are_loaded_after_a_failed_sync_survive_a_power_loss() {
+    // The power fails at each call of the open.
+    for call in 1.. {
+        let disk = SimDisk::new();
+        let open = || MetadataLog::open(Arc::new(disk.clone()), Path::new("/m"), 1 << 20);
+        let mut log = open().unwrap();
+        append(&mut log, (0..3).map(|i| normal(i, &[100])).collect());
+        disk.settle();
+        log.append((3..10).map(|i| normal(i, &[700])), 1, 1, &BTreeMap::new()).unwrap();
+        disk.inject(Fault { path_contains: ".log".into(), call: Call::Sync, after: 0, times: 1 });
+        log.file_to_sync().unwrap().sync().unwrap_err();
+        drop(log);
+        disk.kill();
+        disk.lose_power_at(disk.calls() + call);
+        let is_open = open().is_ok();
+        disk.crash(&mut Rng::new(call));
+        let left = indexes(&open().unwrap()).len();
+        assert!(left >= if is_open { 10 } else { 3 }, "call {call}: {left} entries");
+        if is_open {
+            break;
+        }
     }
 }
 

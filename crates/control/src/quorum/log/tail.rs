@@ -1,12 +1,13 @@
 //! The end of the log after a crash: what is truncated, and how the rest is made durable.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::Path;
 
-use super::stored_batch::SECTOR_BYTES;
+use super::stored_batch::{ReadError, SECTOR_BYTES, read_batch};
 use super::{MetadataLog, MetadataLogError, at_path, is_full, segment_name};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::env::rewrite::rewrite;
 use crate::quorum::voter_state::{LogStatus, VoterState};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES, MAGIC};
 
@@ -105,23 +106,35 @@ impl MetadataLog {
 
     /// Rewrites and syncs whatever the previous process may have left unsynced, before any of it counts towards a commit.
     ///
-    /// A sync alone is not enough: after a failed fsync Linux keeps the pages in its cache but marks them clean.
+    /// A sync alone is not enough after a failed fsync: see [`crate::env::rewrite`].
     pub(super) fn make_tail_durable(&self) -> Result<(), MetadataLogError> {
         let Some((&base, segment)) = self.segments.last_key_value() else { return Ok(()) };
-        let rewrite = || {
-            let from = segment.last_batch / SYNC_WINDOW_BYTES * SYNC_WINDOW_BYTES;
-            let mut bytes = vec![0; segment.len.saturating_sub(from) as usize];
-            read_exact_at(&*segment.file, from, &mut bytes)?;
-            match segment.file.write_at(from, &[IoSlice::new(&bytes)]) {
+        let from = segment.last_batch / SYNC_WINDOW_BYTES * SYNC_WINDOW_BYTES;
+        let store = || {
+            match rewrite(&*segment.file, from..segment.len) {
                 // A full copy-on-write file system rejects even an overwrite, and the node must still start to free space.
-                Err(e) if is_full(&e) => {}
-                written => written?,
+                Err(e) if !is_full(&e) => return Err(e),
+                Ok(_) | Err(_) => segment.file.sync()?,
             }
-            segment.file.sync()
+            // A page that was evicted since the log was loaded has been replaced with what the disk had.
+            let slots = self.contents.slots.iter().rev();
+            for slot in slots
+                .take_while(|it| it.held.segment == base && it.held.position + u64::from(it.bytes) > from)
+            {
+                match read_batch(&*segment.file, slot.held.position, segment.len) {
+                    Ok(_) => {}
+                    Err(ReadError::Io(e)) => return Err(e),
+                    Err(ReadError::Torn(what)) => {
+                        return Err(io::Error::other(format!(
+                            "a failed sync has lost the batch at offset {} ({what}). Start the node again to truncate it",
+                            slot.base
+                        )));
+                    }
+                }
+            }
+            Ok(())
         };
-        // An empty segment has only its reserved space to keep.
-        let synced = if segment.len > 0 { rewrite() } else { segment.file.sync() };
-        synced.map_err(at_path(&self.dir.join(segment_name(base))))?;
+        store().map_err(at_path(&self.dir.join(segment_name(base))))?;
         // The same holds for a vote, a snapshot or a segment that was renamed into place.
         self.disk.sync_dir(&self.dir).map_err(at_path(&self.dir))
     }

@@ -3,11 +3,12 @@
 use std::ffi::CStr;
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use rustix::fs::{FallocateFlags, OFlags};
+use rustix::fs::{Advice, FallocateFlags, OFlags};
 
 use super::{Platform, Portable, page_cache};
 use crate::env::file_cache::FILES;
@@ -82,15 +83,20 @@ impl Platform for Linux {
     // `syncfs` misses an error that another program has seen first. This call reports the errors of the whole file to each descriptor,
     // as fsync does, whatever its range, and does not flush the device.
     fn check_write_back(file: &File) -> io::Result<()> {
-        // SAFETY: the call takes no pointer.
-        if unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 1, libc::SYNC_FILE_RANGE_WAIT_BEFORE) } == 0 {
-            return Ok(());
-        }
-        match io::Error::last_os_error() {
-            // A sandbox may filter the call.
-            error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => file.sync_data(),
-            error => Err(error),
-        }
+        sync_range(file, 0, 1, libc::SYNC_FILE_RANGE_WAIT_BEFORE)
+    }
+
+    fn evict(file: &File, offset: u64, len: u64) -> io::Result<bool> {
+        const WRITE_AND_WAIT: libc::c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+            | libc::SYNC_FILE_RANGE_WRITE
+            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        let left = file.metadata()?.len().saturating_sub(offset);
+        // A length of 0 reaches beyond the end of the file, as its last folio may.
+        let extent = if len < left { len } else { 0 };
+        sync_range(file, offset, extent, WRITE_AND_WAIT)?;
+        // The kernel skips pages that are in use, and does not report it.
+        Ok(rustix::fs::fadvise(file, offset, NonZeroU64::new(extent), Advice::DontNeed).is_ok()
+            && page_cache::is_evicted(file, offset, len.min(left)))
     }
 
     // The lock belongs to the open file. A per-process lock, like Java's, would be released as soon as any descriptor of
@@ -155,6 +161,19 @@ impl Platform for Linux {
             }
         }
         Ok(())
+    }
+}
+
+fn sync_range(file: &File, offset: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
+    // SAFETY: the call takes no pointer.
+    if unsafe { libc::sync_file_range(file.as_raw_fd(), offset.cast_signed(), len.cast_signed(), flags) } == 0
+    {
+        return Ok(());
+    }
+    match io::Error::last_os_error() {
+        // A sandbox may filter the call.
+        error if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => file.sync_data(),
+        error => Err(error),
     }
 }
 

@@ -63,8 +63,17 @@ pub(super) fn read_resident(file: &File, offset: u64, buf: &mut [u8]) -> bool {
     }
 }
 
-/// Asks `mincore` about every page of a range. The mapping is never read, so truncation or an I/O error cannot raise SIGBUS.
+/// True if no page of the range is cached.
+pub(super) fn is_evicted(file: &File, offset: u64, len: u64) -> bool {
+    len == 0 || usize::try_from(len).is_ok_and(|len| all_pages(file, offset, len, false))
+}
+
 fn is_in_core(file: &File, offset: u64, len: usize) -> bool {
+    all_pages(file, offset, len, true)
+}
+
+/// Asks `mincore` about every page of a range. The mapping is never read, so truncation or an I/O error cannot raise SIGBUS.
+fn all_pages(file: &File, offset: u64, len: usize, are_cached: bool) -> bool {
     // SAFETY: the call takes no pointer.
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
     let lead = (offset % page_bytes as u64) as usize;
@@ -78,7 +87,7 @@ fn is_in_core(file: &File, offset: u64, len: usize) -> bool {
         // SAFETY: the range is inside the mapping and begins at a page. The call writes one byte for each of its pages.
         let result =
             unsafe { libc::mincore(mapping.as_mut_ptr().add(start).cast(), bytes, pages.as_mut_ptr()) };
-        result == 0 && pages[..bytes.div_ceil(page_bytes)].iter().all(|page| page & 1 != 0)
+        result == 0 && pages[..bytes.div_ceil(page_bytes)].iter().all(|page| (page & 1 != 0) == are_cached)
     })
 }
 

@@ -228,6 +228,10 @@ impl File for CountedFile {
         Some(counted(file, &self.calls, CallKind::Sync))
     }
 
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        self.calls.count(CallKind::Sync, || self.file.evict(offset, len))
+    }
+
     fn mark_intact(&self) {
         self.calls.count(CallKind::Lookup, || self.file.mark_intact());
     }

@@ -156,6 +156,8 @@ impl LogDir {
         };
         let mut bytes = vec![0; file.len().at(&path)?.min(FILE_BYTES_MAX) as usize];
         read_exact_at(&*file, 0, &mut bytes).at(&path)?;
+        // Every slot is written again, which after a failed sync takes effect only if its page is not cached.
+        file.evict(0, u64::MAX).at(&path)?;
         let mut offsets = SyncedOffsets::default();
         let is_current = match Record::decode(&bytes) {
             _ if checkpoint::is_foreign(&*self.disk, &self.path)? => false,

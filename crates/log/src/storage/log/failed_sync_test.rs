@@ -74,6 +74,34 @@ fn everything_that_is_synced_after_a_failed_fsync_and_a_restart_survives_a_power
 }
 
 #[test]
+fn a_power_loss_during_the_rewrite_takes_no_synced_record() {
+    for call in 1.. {
+        let disk = SimDisk::new();
+        let (manager, mut log) = log_on(&disk, trusting());
+        append_idempotent(&mut log, 0..2);
+        log.sync_now().unwrap();
+        append_idempotent(&mut log, 2..10);
+        disk.inject(Fault { path_contains: ".log".into(), call: Call::Sync, after: 0, times: 1 });
+        assert!(log.sync_now().is_err());
+        let (tp, topic_id) = (log.partition().clone(), log.topic_id());
+        drop((manager, log));
+        disk.kill();
+
+        disk.lose_power_at(disk.calls() + call);
+        let is_synced =
+            Manager::open(Arc::new(disk.clone()), &["/data".into()], ManagerConfig::default(), NOW)
+                .and_then(|manager| manager.log(&tp, topic_id, trusting(), None)?.sync_now())
+                .is_ok();
+        disk.crash(&mut Rng::new(call));
+        let left = read_all(&mut log_on(&disk, trusting()).1, 0, 4096).len();
+        assert!(left >= if is_synced { 10 } else { 2 }, "call {call}: {left} batches");
+        if is_synced {
+            break;
+        }
+    }
+}
+
+#[test]
 fn a_tail_that_was_evicted_after_a_failed_fsync_is_truncated() {
     let disk = SimDisk::new();
     let (manager, mut log) = log_on(&disk, trusting());

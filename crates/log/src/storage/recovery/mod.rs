@@ -35,14 +35,14 @@ use std::sync::Arc;
 
 use super::checkpoint::{PARTITION_METADATA, malformed, read_text};
 use super::fault::{StorageError, unless_full};
-use super::files::{Files, LOG, SNAPSHOT};
+use super::files::{Files, LOG, SNAPSHOT, TXN_INDEX};
 use super::leader_epochs::LeaderEpochs;
 use super::log::state::{EpochCache, LEADER_EPOCHS, Segments};
 use super::segment::Segment;
 use crate::env::File;
 use crate::env::disk::OpenMode;
 use crate::types::Offset;
-use rewrite::rewrite_file;
+use rewrite::{needs_rewrite, rewrite_file};
 use walk::{Recovery, Walked};
 
 /// Finds the log's segments, offsets and leader epochs. After a `clean` shutdown it must end at its recovery point.
@@ -110,13 +110,21 @@ pub(super) fn distrust(
     let stored = max_timestamps::store(files, segments);
     let has_max_timestamps = stored.is_ok();
     unless_full(stored)?;
+    let mut may_have_failed = false;
     for segment in segments.iter_mut().skip(first) {
         segment.unsynced = true;
         segment.aborted.distrust();
         let file = segment.file(files)?;
+        let is_suspect = needs_rewrite(&*file);
+        may_have_failed |= is_suspect;
         // Indexes are synced when a segment or the log is closed, and that sync may have failed.
-        if !file.is_intact() || file.was_sync_interrupted() || Some(segment.base) != active {
-            segment.index_files().iter().try_for_each(|index| rewrite_file(files, &**index))?;
+        if is_suspect || Some(segment.base) != active {
+            let aborted = files.open_if_there(segment.base, TXN_INDEX)?;
+            segment
+                .index_files()
+                .iter()
+                .chain(&aborted)
+                .try_for_each(|index| rewrite_file(files.dir, &**index))?;
         }
         match segment.write_out_indexes(files) {
             Ok(()) if has_max_timestamps => file.mark_intact(),
@@ -127,9 +135,10 @@ pub(super) fn distrust(
     }
     for at in files.list(SNAPSHOT)?.into_iter().filter(|&at| at >= recovery_point) {
         let snapshot = files.open(at, SNAPSHOT, OpenMode::Write)?;
-        // Once retention has deleted the segments before it, this is the only record of their producers.
-        if segments.get(segments.floor(at)).is_some_and(|segment| segment.base == at) {
-            rewrite_file(files, &*snapshot)?;
+        // Once retention has deleted the segments before it, this is the only record of their producers. A snapshot inside a segment
+        // becomes such a record if the log rolls there.
+        if may_have_failed || segments.get(segments.floor(at)).is_some_and(|segment| segment.base == at) {
+            rewrite_file(files.dir, &*snapshot)?;
         }
         unsynced.push(snapshot);
     }
@@ -137,7 +146,7 @@ pub(super) fn distrust(
     match files.disk.open(&path, OpenMode::Write) {
         Ok(topic_id) => {
             if is_new {
-                rewrite_file(files, &*topic_id)?;
+                rewrite_file(files.dir, &*topic_id)?;
             }
             unsynced.push(topic_id);
             Ok(())

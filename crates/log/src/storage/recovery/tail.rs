@@ -30,12 +30,13 @@ use std::sync::Arc;
 
 use super::chunks::{Chunks, Headers};
 use super::producers::newest_snapshot;
-use super::rewrite::{TailRewriter, rewrite_file};
+use super::rewrite::{needs_rewrite, rewrite_file};
 use super::saved;
 use super::truncated::{self, KEPT_FILES_MAX};
 use super::walk::{Recovery, Walked};
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::env::rewrite::rewrite;
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG, OF_SEGMENT};
 use crate::storage::gaps;
@@ -84,7 +85,10 @@ pub(super) fn recover(
                     // Its records were durable before it was closed. That says nothing of what was written of its indexes then.
                     let interval = log.config.index_interval_bytes;
                     segment.complete_indexes(log.files, interval, next_base, &log.epochs)?;
-                    segment.index_files().iter().try_for_each(|index| rewrite_file(log.files, &**index))?;
+                    segment
+                        .index_files()
+                        .iter()
+                        .try_for_each(|index| rewrite_file(log.files.dir, &**index))?;
                     log.unsynced_files.extend(segment.index_files());
                     // Nor is the removal of its padding known to be durable.
                     segment.unsynced = true;
@@ -256,8 +260,8 @@ fn recover_segment(
     let size = segment.size;
     let file = segment.file(files)?;
     let is_intact = file.is_intact();
-    let is_trusted = is_intact && !file.was_sync_interrupted();
-    let mut rewriter = (!is_trusted).then(|| TailRewriter::new(file.clone()));
+    let is_trusted = !needs_rewrite(&*file);
+    let mut rewritten_to = if is_trusted { u64::MAX } else { 0 };
     // Up to here the headers are enough.
     let mut below = if is_trusted { size.saturating_sub(log.config.checked_bytes) } else { 0 };
     let upto = match below {
@@ -300,10 +304,15 @@ fn recover_segment(
             let bytes = reader.at(position).at(&files.path(base, LOG))?;
             let found = valid_batch(bytes, checked.max(base), recovery_point)
                 .and_then(|batch| plausible(batch.bytes(), base, position, size));
-            if let (Some(rewriter), Some(batch)) = (&mut rewriter, found)
-                && (recovery_point..limit).contains(&batch.last_offset)
+            if let Some(batch) = found.filter(|batch| (recovery_point..limit).contains(&batch.last_offset))
+                && rewritten_to < u64::from(position + batch.bytes)
             {
-                rewriter.push(position, &bytes[..batch.bytes as usize]).at(&files.path(base, LOG))?;
+                let range = rewritten_to.max(position.into())..u64::from(position + batch.bytes);
+                let rewritten = rewrite(&*file, range.clone()).at(&files.path(base, LOG))?;
+                rewritten_to = rewritten.max(range.end);
+                // Only what is read from now on is sure to reach the disk: the kernel may have evicted a page since it was verified.
+                reader = Chunks::new(file.clone(), size);
+                continue;
             }
             found
         };
@@ -363,7 +372,6 @@ fn recover_segment(
             }
         }
     };
-    rewriter.as_mut().map_or(Ok(()), TailRewriter::flush).at(&files.path(base, LOG))?;
     // Memory has them, as it has those of any log that is written to. Where it forgets those of a closed segment, its records are
     // looked through instead.
     unless_full(segment.write_out_indexes(files))?;

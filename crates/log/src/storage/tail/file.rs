@@ -334,6 +334,11 @@ impl File for TailedFile {
         end.map_or_else(|| self.file.len(), Ok)
     }
 
+    fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
+        self.release()?;
+        self.file.evict(offset, len)
+    }
+
     fn mark_intact(&self) {
         self.file.mark_intact();
     }
