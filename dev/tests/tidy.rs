@@ -59,6 +59,7 @@ const PURE: &[&str] = &[
     "replica/following/follower",
     "storage/validate",
     "storage/retention",
+    "storage/journal/decision",
     "storage/cleaner/plan",
     "storage/cleaner/offset_map",
     "storage/cleaner/transactions",

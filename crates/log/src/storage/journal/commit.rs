@@ -20,8 +20,8 @@ const KEPT_BUFFER_BYTES_MAX: usize = 2 << 20;
 
 /// A commit that has begun.
 pub(crate) struct Commit {
-    round: Round,
-    end: JournalEnd,
+    pub(super) round: Round,
+    pub(super) end: JournalEnd,
     /// Which of the file's handles it uses.
     lane: usize,
     /// Locked while the frame is stored, and `None` afterwards.
@@ -84,8 +84,10 @@ impl Journal {
         let bytes = std::mem::replace(&mut state.buffer, spare);
         self.next_round(&mut state);
         let is_free = |lane: &usize| state.in_flight.iter().all(|commit| commit.lane != *lane);
-        let (lane, overlapped) =
-            ((0..FRAMES_IN_FLIGHT_MAX).find(is_free).unwrap_or(0), state.in_flight.len());
+        let lane =
+            (0..FRAMES_IN_FLIGHT_MAX).find(is_free).expect("the oldest frame was drained to free a lane");
+        let overlapped = state.in_flight.len();
+        state.assert_invariants(self.committed());
         drop(state);
         let frame =
             writer.place(generation, bytes, logs, lane, overlapped).inspect_err(|error| self.stall(error))?;

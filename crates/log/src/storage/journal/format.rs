@@ -28,6 +28,10 @@ const LENGTH_BITS: u32 = 28;
 const APPEND: u8 = 1;
 const REVOKE: u8 = 2;
 
+const _: () = assert!(FRAME_BYTES_MAX < 1 << LENGTH_BITS, "a frame's length fits into its field");
+const _: () =
+    assert!(FRAMES_IN_FLIGHT_MAX <= 1 << (u32::BITS - LENGTH_BITS), "so does the count of overlapped frames");
+
 /// Identifies the frames that count in a file. Frames of earlier generations stay in it until they are overwritten.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {

@@ -336,6 +336,31 @@ fn a_start_on_a_full_disk_removes_the_journal() {
 }
 
 #[test]
+fn replayed_records_are_durable_although_the_sync_of_their_segment_had_failed() {
+    for seed in 0..8 {
+        let disk = formatted_disk();
+        let mut broker = Broker::with_records(&disk, 1);
+        for _ in 0..3 {
+            append(&mut broker.logs[0], 600).unwrap();
+            assert!(broker.logs[0].journal_tail() && broker.dir().commit_journal().unwrap());
+        }
+        disk.inject(Fault { path_contains: ".log".into(), call: Call::Sync, after: 0, times: 1 });
+        broker
+            .dir()
+            .begin_journal_checkpoint()
+            .and_then(|_| broker.dir().end_journal_checkpoint())
+            .unwrap_err();
+        drop(broker);
+        disk.kill();
+        // The replay removes the journal, and the power fails before the log is opened.
+        drop(Manager::open(Arc::new(disk.clone()), &["/d".into()], ManagerConfig::default(), NOW).unwrap());
+        assert_eq!(journal_bytes(&disk), 0);
+        disk.crash(&mut Rng::new(seed));
+        assert_eq!(Broker::open(&disk, 1).ends(), [4]);
+    }
+}
+
+#[test]
 fn a_failed_sync_of_the_journal_takes_the_directory_offline() {
     let disk = formatted_disk();
     let mut broker = Broker::with_records(&disk, 1);

@@ -11,6 +11,7 @@
 //! * The journal may reject any append. The log then syncs its own files.
 
 mod commit;
+mod decision;
 mod format;
 mod frame;
 mod held;
@@ -148,6 +149,31 @@ impl State {
     fn generations(&mut self) -> impl Iterator<Item = &mut Generation> {
         self.sealed.iter_mut().chain([&mut self.active])
     }
+
+    /// Holds whenever the lock is free. `committed` is the last round that is durable.
+    fn assert_invariants(&self, committed: Round) {
+        let active = self.active.number;
+        assert!(committed < self.round, "the open round is not durable");
+        assert!(self.last_revocation <= self.round, "a revocation belongs to a round that has begun");
+        assert!(
+            self.in_flight.len() <= FRAMES_IN_FLIGHT_MAX,
+            "replay relies on the limit of overlapping frames"
+        );
+        let rounds = self.in_flight.iter().map(|commit| commit.round).chain([self.round]);
+        assert!(rounds.is_sorted_by(|a, b| a < b), "frames are in flight in the order of their rounds");
+        assert!(
+            self.sealed.as_ref().is_none_or(|it| it.number + 1 == active),
+            "two files hold two generations"
+        );
+        assert!(
+            self.end.is_none_or(|end| end.generation <= active),
+            "durable frames belong to a generation that has begun"
+        );
+        assert!(
+            self.stalled_in.is_none() || self.buffer.is_empty(),
+            "no entry continues one that was not written"
+        );
+    }
 }
 
 /// See the module. The order of locks is `writer`, a commit's frame, `state`. Only `state` is never held during a disk call.
@@ -256,6 +282,7 @@ impl Journal {
         }
         match state.active.logs.get_mut(tp) {
             Some(log) => {
+                debug_assert!(log.end < at.end, "{tp} was truncated without revoking its entries");
                 match log.segments.last_mut().filter(|(base, _)| *base == at.segment) {
                     Some((_, writer)) if std::ptr::addr_eq(writer.as_ptr(), Arc::as_ptr(file)) => {}
                     Some((_, writer)) => *writer = Arc::downgrade(file),
@@ -406,6 +433,8 @@ impl Journal {
         let Some(number) = self.state.lock().sealed.as_ref().map(|sealed| sealed.number) else {
             return Ok(());
         };
+        let is_written = self.state.lock().in_flight.iter().any(|commit| commit.end.generation <= number);
+        assert!(!is_written, "no frame is in flight when its file is retired");
         let is_scrubbing = self.state.lock().scrub.files_left > 0;
         if let Err(error) = writer.retire(number, shrink || is_scrubbing) {
             self.stall(&error);
@@ -421,6 +450,7 @@ impl Journal {
             state.stalled_in = None;
             self.is_stalled.store(false, Ordering::Release);
         }
+        state.assert_invariants(self.committed());
         Ok(())
     }
 
@@ -434,6 +464,7 @@ impl Journal {
         self.check_not_failed()?;
         self.stall(&StorageError::Offline { path: self.dir.clone() });
         let mut state = self.state.lock();
+        assert!(state.in_flight.is_empty(), "no frame is in flight when the files are removed");
         let newest = state.active.number;
         state.end = None;
         let logs = state.generations().flat_map(|generation| generation.logs.drain()).collect();

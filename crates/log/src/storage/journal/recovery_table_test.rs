@@ -1,4 +1,4 @@
-//! One test for each row of the decision table in `docs/architecture/journal.md`.
+//! What the rows of the decision tables in `decision.rs` mean for the logs after a start.
 //!
 //! The logs `t-0` and `t-1` each have one synced record. Only `t-0` has journaled ones, each in a frame of its own.
 

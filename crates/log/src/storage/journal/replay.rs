@@ -4,24 +4,28 @@
 //! have it: after a failed fsync the page cache holds bytes that the disk lacks.
 //!
 //! What the journal shows to have been durable outlives it in the directory's synced offsets, which recovery then requires of each log.
-//! `docs/architecture/journal.md` has the decision table.
+//! [`super::decision`] has the tables that it decides by.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use super::decision::{EntryFacts, LogAction, LogFacts};
 use super::format::{Change, JournalEnd, are_batches_valid, entries};
 use super::held::HeldEntries;
 use super::restore::Restorer;
 use super::scan::{Found, JournalFiles};
 use super::writer;
 use crate::config::directories::has_journal_guard;
-use crate::env::Disk;
 use crate::env::disk::OpenMode;
+use crate::env::rewrite::rewrite;
+use crate::env::{Disk, File};
 use crate::storage::checkpoint::PARTITION_METADATA;
 use crate::storage::dir::{LogDir, SyncedEnd, UnsyncedSegments};
-use crate::storage::fault::{At, StorageError};
+use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG};
 use crate::storage::manager::log_of_dir_name;
+use crate::storage::recovery::rewrite::needs_rewrite;
 use crate::storage::recovery::truncated;
 use crate::types::{FastMap, Offset, TopicPartition};
 
@@ -76,15 +80,15 @@ pub(in crate::storage) fn replay(dir: &LogDir, checkpointed: &Checkpointed<'_>) 
             let (Found::Frame(frame) | Found::CorruptBatches(frame)) = found else { return Ok(()) };
             for (tp, change) in entries(frame) {
                 number += 1;
-                // The lost frames may have revoked the entry, and the segment does not need it.
-                let is_doubtful = Some(number) <= survey.entries_before_gap && complete.contains(&tp);
-                if let Change::Append(at, batches) = change
-                    && !is_doubtful
-                    && !survey.is_revoked(&tp, at.segment, number)
-                {
-                    let is_valid = matches!(found, Found::Frame(_)) || are_batches_valid(batches, at.end);
-                    restorer.add(tp, at, is_valid.then_some(batches), false)?;
-                }
+                let Change::Append(at, batches) = change else { continue };
+                let facts = EntryFacts {
+                    is_revoked: survey.is_revoked(&tp, at.segment, number),
+                    is_before_gap: Some(number) <= survey.entries_before_gap,
+                    is_log_complete: complete.contains(&tp),
+                    ..EntryFacts::default()
+                };
+                let is_valid = matches!(found, Found::Frame(_)) || are_batches_valid(batches, at.end);
+                restorer.add(tp, at, is_valid.then_some(batches), facts, false)?;
             }
             Ok(())
         });
@@ -104,7 +108,7 @@ fn restore(
     let held = HeldEntries::read_all(&**dir.disk(), dir.path())?;
     let mut restorer = Restorer::new(dir, checkpointed);
     for (tp, at, batches) in held.iter().flat_map(|(_, entries)| entries.iter()) {
-        restorer.add(tp, at, Some(batches), true)?;
+        restorer.add(tp, at, Some(batches), EntryFacts::default(), true)?;
     }
     add_entries(&mut restorer)?;
     restorer.finish(held)
@@ -204,25 +208,34 @@ impl Survey {
         }
         // Format version 3 also allows appends that are journaled first. The release that wrote those records no end.
         let is_written_through = dir.recorded_journal_end().is_some();
-        let (logs, mut unsynced) = (logs_in(dir)?, UnsyncedSegments::new());
+        let (logs, mut cached, mut unsynced) = (logs_in(dir)?, BTreeMap::new(), UnsyncedSegments::new());
         for tp in logs.iter().filter(|tp| is_written_through && !checkpointed.missing.contains(tp)) {
             let recovery_point = checkpointed.recovery_points.get(tp).copied().unwrap_or(0);
-            if let Some(segments) = cached_segments(dir, tp, recovery_point)? {
-                unsynced.extend(segments.into_iter().map(|base| ((tp.clone(), base), None)));
-                complete.insert(tp.clone());
+            cached.extend(cached_segments(dir, tp, recovery_point)?.map(|segments| (tp, segments)));
+        }
+        for tp in logs.iter().chain(&checkpointed.missing) {
+            let facts = LogFacts {
+                is_cached: cached.contains_key(tp),
+                has_cache_survived: !cached.is_empty(),
+                is_missing: checkpointed.missing.contains(tp),
+                has_entry: self.appended.contains(tp),
+                has_entry_after_gap: self.appended_after_gap.contains(tp),
+            };
+            match facts.decide() {
+                LogAction::SyncSegments => {
+                    for &base in &cached[tp] {
+                        unsynced.insert((tp.clone(), base), Some(open_rewritten(dir, tp, base)?));
+                    }
+                    complete.insert(tp.clone());
+                }
+                LogAction::Recover => {}
+                LogAction::MarkEndUnknown => {
+                    dir.raise_synced_end(tp, SyncedEnd { is_unknown: true, ..SyncedEnd::default() });
+                }
             }
         }
         // They get no entries, and are the only copy once the journal is removed.
         dir.sync_segments(&unsynced)?;
-        // A log that was not opened since the mount has no mark. Any other log shows that the page cache has survived.
-        let is_idle = |tp: &TopicPartition| {
-            !complete.is_empty() && !self.appended.contains(tp) && !checkpointed.missing.contains(tp)
-        };
-        for tp in logs.iter().chain(&checkpointed.missing) {
-            if !complete.contains(tp) && !is_idle(tp) && !self.appended_after_gap.contains(tp) {
-                dir.raise_synced_end(tp, SyncedEnd { is_unknown: true, ..SyncedEnd::default() });
-            }
-        }
         Ok(complete)
     }
 }
@@ -244,4 +257,14 @@ fn cached_segments(
     let last = bases.last().map(|base| files.open(*base, LOG, OpenMode::Read)).transpose()?;
     bases.drain(..bases.partition_point(|base| *base <= recovery_point).saturating_sub(1));
     Ok(last.is_some_and(|file| file.is_intact()).then_some(bases))
+}
+
+/// Opens a segment so that its next sync covers all that the page cache has of it.
+fn open_rewritten(dir: &LogDir, tp: &TopicPartition, base: Offset) -> Result<Arc<dyn File>, StorageError> {
+    let path = dir.path_of(tp);
+    let file = Files::new(&**dir.disk(), &path).open(base, LOG, OpenMode::Write)?;
+    if needs_rewrite(&*file) {
+        unless_full(rewrite(&*file, 0..u64::MAX).map(drop).at(&path))?;
+    }
+    Ok(file)
 }

@@ -6,14 +6,17 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::decision::{EntryAction, EntryFacts, OwnerAction, OwnerFacts, SegmentAction, SegmentFacts};
 use super::format::Placement;
 use super::held::HeldEntries;
 use crate::env::File;
 use crate::env::disk::read_exact_at;
+use crate::env::rewrite::rewrite;
 use crate::storage::checkpoint::{Offsets, is_corrupted_id, read_partition_metadata};
 use crate::storage::dir::{LogDir, SyncedEnd, UnsyncedSegments};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::{Files, LOG};
+use crate::storage::recovery::rewrite::needs_rewrite;
 use crate::types::{Offset, Threshold, TopicId, TopicPartition};
 
 /// Consecutive entries of a log are collected and written together, up to this many bytes for all logs.
@@ -70,16 +73,18 @@ impl<'a> Restorer<'a> {
     }
 
     /// Takes a durable entry. Its `batches` are `None` if they are corrupt, and the log has to reach its end nevertheless. An entry that
-    /// `was_held` stays so until its log has been opened.
+    /// `was_held` stays so until its log has been opened. `facts` has what the rest of the journal says about it.
     pub(super) fn add(
         &mut self,
         tp: TopicPartition,
         at: Placement,
         batches: Option<&[u8]>,
+        facts: EntryFacts,
         was_held: bool,
     ) -> Result<(), StorageError> {
         let reaches = |offsets: &Offsets| offsets.get(&tp).is_some_and(|offset| *offset >= at.end);
-        if reaches(self.checkpointed.recovery_points) {
+        let facts = EntryFacts { is_checkpointed: reaches(self.checkpointed.recovery_points), ..facts };
+        if facts.decide() == EntryAction::Drop {
             return Ok(());
         }
         let log = match self.logs.entry(tp.clone()) {
@@ -94,36 +99,48 @@ impl<'a> Restorer<'a> {
                 })
             }
         };
-        if log.owner == Owner::Removed
-            || matches!(log.owner, Owner::Topic(id) if id != at.topic_id && !is_corrupted_id(id, at.topic_id))
-        {
-            return Ok(());
+        let action = OwnerFacts {
+            is_removed: log.owner == Owner::Removed,
+            is_other_topic: matches!(log.owner, Owner::Topic(id) if id != at.topic_id && !is_corrupted_id(id, at.topic_id)),
+            are_batches_valid: batches.is_some(),
         }
-        self.dir
-            .raise_synced_end(&tp, SyncedEnd { offset: at.end, is_unknown: false, topic_id: at.topic_id });
-        let Some(batches) = batches else { return Ok(()) };
+        .decide();
+        if action != OwnerAction::Drop {
+            self.dir.raise_synced_end(
+                &tp,
+                SyncedEnd { offset: at.end, is_unknown: false, topic_id: at.topic_id },
+            );
+        }
+        let (OwnerAction::Restore, Some(batches)) = (action, batches) else { return Ok(()) };
         let file = match self.segments.entry((tp.clone(), at.segment)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let path = self.dir.path_of(&tp);
                 let file = Files::new(&**self.dir.disk(), &path).open_if_there(at.segment, LOG)?;
-                let len = file.as_ref().map(|file| file.len().at(&path)).transpose()?;
-                log.short_segments
-                    .extend(len.filter(|len| *len < u64::from(at.position)).map(|_| at.segment));
+                if let Some(file) = &file {
+                    let unsynced = u64::from(at.position)..file.len().at(&path)?;
+                    log.short_segments.extend((unsynced.end < unsynced.start).then_some(at.segment));
+                    // An entry that is written to a page that a failed sync has left behind would not become durable.
+                    if needs_rewrite(&**file) {
+                        unless_full(rewrite(&**file, unsynced).map(drop).at(&path))?;
+                    }
+                }
                 new.insert(file)
             }
         };
-        let Some(file) = file else {
-            // Retention moves the log start offset before it deletes a segment.
-            if !reaches(self.checkpointed.log_starts) {
-                log.held.push(&tp, at, batches);
-            }
-            return Ok(());
-        };
-        // Restoring the file from a backup would overwrite the entry.
-        if was_held || log.short_segments.contains(&at.segment) {
+        let action = SegmentFacts {
+            exists: file.is_some(),
+            is_short: log.short_segments.contains(&at.segment),
+            is_expired: reaches(self.checkpointed.log_starts),
+            was_held,
+        }
+        .decide();
+        if let SegmentAction::Hold | SegmentAction::WriteAndHold = action {
             log.held.push(&tp, at, batches);
         }
+        let (SegmentAction::Write | SegmentAction::WriteAndHold, Some(file)) = (action, file) else {
+            return Ok(());
+        };
         let position = u64::from(at.position);
         let ends_before =
             |run: &mut Run| (run.segment, run.position + run.bytes.len() as u64) != (at.segment, position);
@@ -151,6 +168,7 @@ impl<'a> Restorer<'a> {
     /// Makes every entry durable in its segment or in a held file. Removes the files that were `held_before` and are not needed any more.
     pub(super) fn finish(mut self, mut held_before: Vec<(PathBuf, HeldEntries)>) -> Result<(), StorageError> {
         self.flush()?;
+        assert!(self.logs.values().all(|log| log.run.is_none()), "every entry is written before the sync");
         let (dir, disk) = (self.dir, &**self.dir.disk());
         self.segments.retain(|_, file| file.is_some());
         if !self.segments.is_empty() {
@@ -210,8 +228,7 @@ impl Run {
     /// True if the segment has the bytes already, and no sync can have failed to write them.
     fn is_stored(&self) -> bool {
         let mut stored = vec![0; self.bytes.len()];
-        self.file.is_intact()
-            && !self.file.was_sync_interrupted()
+        !needs_rewrite(&*self.file)
             && read_exact_at(&*self.file, self.position, &mut stored).is_ok()
             && stored == self.bytes
     }

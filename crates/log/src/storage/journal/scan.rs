@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::decision::{FileAction, FileFacts, FrameAction, FrameFacts};
 use super::format::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameNumber, HEADERS_BYTES, Header, HeaderError, JournalEnd, SECTOR,
     has_corrupt_batches,
@@ -76,31 +77,29 @@ impl JournalFiles {
         for parity in [0, 1] {
             let path = path_of(dir, parity);
             let file = match disk.open(&path, OpenMode::Write) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                    found.lost = recorded_end.map(|_| path).or(found.lost);
-                    continue;
-                }
-                opened => opened.at(&path)?,
+                Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+                opened => Some(opened.at(&path)?),
             };
-            let copies = read_headers(&*file).at(&path)?;
-            if let Some(Err(HeaderError::Version(version))) =
-                copies.iter().find(|copy| matches!(copy, Err(HeaderError::Version(_))))
-            {
-                let why = format!("journal format version {version} needs a newer release of ottla");
-                return Err(StorageError::Corrupt { path, position: 0, why });
-            }
+            let len = file.as_ref().map_or(Ok(0), |file| file.len()).at(&path)?;
+            let header = file.as_ref().map_or(Ok(None), |file| read_header(&**file, len, &path))?;
             let needed = recorded_end.and_then(|end| {
                 let generation = end.generation.checked_sub((end.generation ^ parity) % 2)?;
                 (end.position_in(generation) > 0).then_some(generation)
             });
-            // The copies differ if a crash interrupted the retirement of a generation, whose segments are durable by then.
-            match copies.iter().flatten().copied().max_by_key(|header| header.generation) {
-                Some(header) if needed.is_none_or(|generation| generation <= header.generation) => {
+            let facts = FileFacts {
+                exists: file.is_some(),
+                has_header: header.is_some(),
+                has_frames: len > HEADERS_BYTES as u64,
+                is_recorded: recorded_end.is_some(),
+                lacks_recorded_frames: needed > header.map(|header| header.generation),
+            };
+            match facts.decide() {
+                FileAction::Scan => {
+                    let (file, header) = file.zip(header).expect("only a file with a header is scanned");
                     found.files.push(FoundFile { path, file, header });
                 }
-                // A retirement on a full disk empties the file.
-                None if needed.is_none() && file.len().at(&path)? <= HEADERS_BYTES as u64 => {}
-                _ => found.lost = Some(path),
+                FileAction::Skip => {}
+                FileAction::ReportGap => found.lost = Some(path),
             }
         }
         found.files.sort_by_key(|file| file.header.generation);
@@ -125,42 +124,55 @@ impl JournalFiles {
     ) -> Result<Option<u64>, StorageError> {
         let (mut sequence, mut newest) = (None, None);
         for FoundFile { path, file, header } in &self.files {
-            let (header, mut is_torn) = (*header, false);
+            let (header, mut has_replay_ended) = (*header, false);
             let mut reader = Reader::new(&**file, header).at(path)?;
             let mut expected = Expected { position: header.first_frame(), sequence };
             let recorded = self.recorded_end.map_or(0, |end| end.position_in(header.generation));
             let mut durable_to = recorded;
             while let Some(frame) = reader.next_frame().at(path)? {
-                if !frame.is_valid {
-                    let is_corrupt = !is_torn
-                        && expected.is(&frame)
-                        && (frame.position < recorded
+                let (is_valid, is_next) = (frame.is_valid, expected.is(&frame));
+                // Finding this out can take a scan of both files, so it is left false where no row asks for it.
+                let was_next_durable = match (is_valid, is_next, has_replay_ended) {
+                    (false, true, false) => {
+                        frame.position < recorded
                             || !frame.may_be_torn(header)
-                            || self.was_durable(frame.number.sequence)?);
-                    if is_corrupt && has_corrupt_batches(frame.entries) {
-                        visit(Found::CorruptBatches(frame.entries))?;
-                        (expected, newest) = (Expected::after(&frame, header), Some(header.generation));
-                    } else {
-                        durable_to = durable_to.max(if is_corrupt { frame.position + 1 } else { 0 });
-                        visit(Found::Invalid(frame.entries))?;
+                            || self.was_durable(frame.number.sequence)?
                     }
-                    continue;
-                }
-                if !is_torn && !expected.is(&frame) {
-                    // The first frame of a file is durable before the next begins.
-                    let may_be_in_flight =
-                        expected.position > header.first_frame() && expected.position >= durable_to;
-                    match expected.sequence.filter(|_| may_be_in_flight) {
-                        Some(lost) if !self.was_durable(lost)? => is_torn = true,
-                        _ => visit(Found::Gap(path, expected.position))?,
+                    (true, false, false) => {
+                        // The first frame of a file is durable before the next begins.
+                        expected.position == header.first_frame()
+                            || expected.position < durable_to
+                            || expected.sequence.map_or(Ok(true), |lost| self.was_durable(lost))?
                     }
+                    _ => false,
+                };
+                let has_corrupt_batches = !is_valid && was_next_durable && has_corrupt_batches(frame.entries);
+                let facts =
+                    FrameFacts { is_valid, is_next, has_replay_ended, was_next_durable, has_corrupt_batches };
+                let found = match facts.decide() {
+                    FrameAction::Apply => Found::Frame(frame.entries),
+                    FrameAction::ApplyAfterGap => {
+                        visit(Found::Gap(path, expected.position))?;
+                        Found::Frame(frame.entries)
+                    }
+                    FrameAction::ApplyIntactEntries => Found::CorruptBatches(frame.entries),
+                    FrameAction::Overtaking => {
+                        has_replay_ended = true;
+                        match WriteBug::ReplaysAfterLostFrame.is_planted() {
+                            true => Found::Frame(frame.entries),
+                            false => Found::Overtaking(frame.entries),
+                        }
+                    }
+                    FrameAction::Suspect => Found::Invalid(frame.entries),
+                    FrameAction::Lost => {
+                        durable_to = durable_to.max(frame.position + 1);
+                        Found::Invalid(frame.entries)
+                    }
+                };
+                visit(found)?;
+                if let Found::Frame(_) | Found::CorruptBatches(_) = found {
+                    (expected, newest) = (Expected::after(&frame, header), Some(header.generation));
                 }
-                if is_torn && !WriteBug::ReplaysAfterLostFrame.is_planted() {
-                    visit(Found::Overtaking(frame.entries))?;
-                    continue;
-                }
-                visit(Found::Frame(frame.entries))?;
-                (expected, newest) = (Expected::after(&frame, header), Some(header.generation));
             }
             if expected.position < durable_to {
                 visit(Found::Gap(path, expected.position))?;
@@ -186,11 +198,20 @@ impl JournalFiles {
     }
 }
 
-fn read_headers(file: &dyn File) -> io::Result<[Result<Header, HeaderError>; 2]> {
+/// The header of a file with `len` bytes, if one of its copies is valid.
+fn read_header(file: &dyn File, len: u64, path: &Path) -> Result<Option<Header>, StorageError> {
     let mut sectors = [[0; SECTOR]; 2];
-    let len = file.len()?.min(HEADERS_BYTES as u64) as usize;
-    read_exact_at(file, 0, &mut sectors.as_flattened_mut()[..len])?;
-    Ok(sectors.each_ref().map(Header::decode))
+    let len = len.min(HEADERS_BYTES as u64) as usize;
+    read_exact_at(file, 0, &mut sectors.as_flattened_mut()[..len]).at(path)?;
+    let copies = sectors.each_ref().map(Header::decode);
+    for copy in copies {
+        if let Err(HeaderError::Version(version)) = copy {
+            let why = format!("journal format version {version} needs a newer release of ottla");
+            return Err(StorageError::Corrupt { path: path.to_owned(), position: 0, why });
+        }
+    }
+    // The copies differ if a crash interrupted the retirement of a generation, whose segments are durable by then.
+    Ok(copies.into_iter().flatten().max_by_key(|header| header.generation))
 }
 
 /// Reads a file forwards in large chunks.

@@ -4,7 +4,9 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::format::{FRAME_HEADER_BYTES, FRAMES_IN_FLIGHT_MAX, FrameNumber, HEADERS_BYTES, Header};
+use super::format::{
+    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FRAMES_IN_FLIGHT_MAX, FrameNumber, HEADERS_BYTES, Header,
+};
 use super::frame::Frame;
 use crate::config::directories::set_journal_guard;
 use crate::env::aligned::AlignedBuf;
@@ -28,6 +30,8 @@ struct JournalFile {
     /// The handles that frames are written through, opened on first use.
     lanes: [Option<Arc<dyn File>>; FRAMES_IN_FLIGHT_MAX],
     path: Arc<Path>,
+    /// The generation in its header.
+    generation: u64,
     /// Where the next frame begins.
     position: u64,
     len: u64,
@@ -74,6 +78,20 @@ impl Writer {
         };
         let target = &mut files[(generation % 2) as usize];
         let (header, position, len) = (Header { generation, ..self.header }, target.position, bytes.len());
+        assert_eq!(
+            target.generation, generation,
+            "replay ignores a frame whose generation is not its file's"
+        );
+        assert!(position >= header.first_frame(), "a frame does not overwrite the headers");
+        assert!(
+            position.is_multiple_of(header.block_bytes as u64),
+            "replay finds frames only at block boundaries"
+        );
+        assert!(
+            (1..=FRAME_BYTES_MAX).contains(&(len - FRAME_HEADER_BYTES)),
+            "replay can read the whole frame"
+        );
+        assert!(overlapped < FRAMES_IN_FLIGHT_MAX, "a frame does not overlap itself");
         let next = position + header.frame_bytes(len - FRAME_HEADER_BYTES);
         let padded_to = if next > target.len { next.next_multiple_of(self.growth_bytes) } else { next };
         bytes.reserve((padded_to - position) as usize, 0);
@@ -103,6 +121,7 @@ impl Writer {
                 file,
                 lanes: Default::default(),
                 path: path.into(),
+                generation,
                 position: 0,
                 len: HEADERS_BYTES as u64,
                 allocated: 0,
@@ -119,6 +138,11 @@ impl Writer {
         let Some(files) = &mut self.files else { return Ok(()) };
         let target = &mut files[(generation % 2) as usize];
         let header = Header { generation: generation + 2, ..self.header };
+        // The files may have been created after the generation was sealed.
+        assert!(
+            [generation, header.generation].contains(&target.generation),
+            "generations are retired in order"
+        );
         match target.begin(header) {
             // A copy-on-write file system needs space to overwrite. A file without a header counts as empty.
             Err(error) if error.is_full() => {
@@ -168,7 +192,7 @@ impl JournalFile {
     fn begin(&mut self, header: Header) -> Result<(), StorageError> {
         self.file.write_at(0, &[IoSlice::new(&header.encode())]).at(&self.path)?;
         synced(self.file.sync(), &self.path)?;
-        self.position = header.first_frame();
+        (self.generation, self.position) = (header.generation, header.first_frame());
         Ok(())
     }
 }
