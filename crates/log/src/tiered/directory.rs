@@ -45,7 +45,12 @@ impl ObjectFile {
             self.disk.metadata(&self.root)?;
         }
         self.disk.create_dir_all(self.path.parent().unwrap_or(&self.root))?;
-        self.disk.open(&self.partial(), OpenMode::Create)?.write_at(position, &[IoSlice::new(bytes)])
+        let file = self.disk.open(&self.partial(), OpenMode::Create)?;
+        // The sync of an earlier attempt may have failed, and a write to the pages that it left would not become durable.
+        if !file.is_empty()? {
+            file.evict(0, u64::MAX)?;
+        }
+        file.write_at(position, &[IoSlice::new(bytes)])
     }
 
     /// The directories may be new too, so all of them are synced.
