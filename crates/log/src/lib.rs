@@ -5,7 +5,7 @@
 
 #[cfg(test)]
 use ottla_core::sim;
-use ottla_core::{client, config, env, health, metadata, publish, schema, telemetry, types, wire};
+use ottla_core::{client, config, env, health, metadata, publish, schema, security, telemetry, types, wire};
 
 pub mod storage;
 

@@ -54,6 +54,7 @@ impl StoreConfig {
         if let StoreLocation::Bucket(bucket) = &mut store.location {
             add_environment(bucket, layers);
             check_credentials(bucket, &store.endpoint_key, &store.credential_keys)?;
+            check_encryption(bucket)?;
         }
         Ok(Some(store))
     }
@@ -224,7 +225,7 @@ fn from_url(keys: &TrackedKeys<'_>, url: &str) -> Result<StoreConfig, ConfigErro
     if !is_bucket_name(name) || !is_key_prefix(&prefix) {
         return Err(invalid(URL, url, FORMS));
     }
-    let mut bucket = new_bucket(provider, name);
+    let mut bucket = Bucket::new(provider, name);
     set_endpoint(&mut bucket, ENDPOINT, keys.text(ENDPOINT))?;
     let names: &[(&str, &str)] = match provider {
         Provider::S3 => {
@@ -251,10 +252,6 @@ fn is_bucket_name(name: &str) -> bool {
 pub fn is_key_prefix(prefix: &str) -> bool {
     let mut directories = prefix.split('/').rev().skip(1);
     !prefix.contains(char::is_control) && directories.all(|part| !["", ".", ".."].contains(&part))
-}
-
-fn new_bucket(provider: Provider, name: &str) -> Bucket {
-    Bucket { provider, name: name.to_owned(), defaults: Vec::new(), options: Vec::new() }
 }
 
 fn set(bucket: &mut Bucket, option: &str, value: Option<&str>) {
@@ -294,7 +291,10 @@ fn add_environment(bucket: &mut Bucket, layers: &Layers) {
     let has_own_keys = has_option(&bucket.options, "access_key_id");
     let variables = layers.environment().filter(|(name, _)| name.starts_with(prefix));
     let variables = variables.filter(|(name, _)| !(has_own_keys && *name == "AWS_SESSION_TOKEN"));
-    bucket.defaults.extend(variables.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())));
+    // A variable that is filled from a file or a Kubernetes Secret often ends with a newline.
+    bucket
+        .defaults
+        .extend(variables.map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned())));
 }
 
 fn has_option(options: &[(String, String)], suffix: &str) -> bool {
@@ -316,6 +316,24 @@ fn check_credentials(bucket: &Bucket, endpoint_key: &str, credential_keys: &str)
         ))),
         _ => Ok(()),
     }
+}
+
+/// The S3 client ignores a key that does not belong to the kind of encryption, and would upload the records without it.
+fn check_encryption(bucket: &Bucket) -> Result<(), ConfigError> {
+    let kind = bucket.option("server_side_encryption").unwrap_or_default();
+    let keys: [(&str, &[&str]); 2] =
+        [("sse_kms_key_id", &["aws:kms", "aws:kms:dsse"]), ("sse_customer_key_base64", &["sse-c"])];
+    for (key, kinds) in keys {
+        if bucket.provider == Provider::S3 && bucket.option(key).is_some() && !kinds.contains(&kind) {
+            return Err(ConfigError::Conflict(format!(
+                "{OPTION_PREFIX}{key} or AWS_{} is set, but objects would not be encrypted with that key. Set \
+                 {OPTION_PREFIX}server_side_encryption to {}, or remove the key",
+                key.to_ascii_uppercase(),
+                kinds.join(" or ")
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The keys of Aiven's tiered storage plugin.
@@ -430,7 +448,7 @@ impl<'a> PluginKeys<'a> {
         if !is_bucket_name(name) {
             return Err(self.reject(name_key, "this is not the name of a bucket"));
         }
-        let mut bucket = new_bucket(provider, name);
+        let mut bucket = Bucket::new(provider, name);
         names.iter().for_each(|(key, option)| set(&mut bucket, option, self.text(key)));
         Ok(bucket)
     }

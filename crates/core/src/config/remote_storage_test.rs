@@ -96,6 +96,36 @@ fn an_http_endpoint_needs_both_keys() {
 }
 
 #[test]
+fn whitespace_around_a_variable_is_removed() {
+    let variables =
+        [("AWS_ACCESS_KEY_ID", "id\n"), ("AWS_SECRET_ACCESS_KEY", " s\r\n"), ("AWS_REGION", "r\n")];
+    let environment =
+        variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let expected = props("aws_access_key_id=id aws_secret_access_key=s aws_region=r");
+    assert_eq!(options(&own("url=s3://b").with_environment(&environment)), expected);
+}
+
+#[test]
+fn an_encryption_key_needs_its_kind_of_encryption() {
+    let kinds = ["", "AES256", "aws:kms", "aws:kms:dsse", "sse-c"];
+    for (key, accepted) in [("sse_kms_key_id", &kinds[2..4]), ("sse_customer_key_base64", &kinds[4..])] {
+        for kind in kinds {
+            let file = format!("url=s3://b option.server.side.encryption={kind}");
+            let variable = props(&format!("AWS_{}=hunter2", key.to_ascii_uppercase()));
+            for layers in
+                [own(&format!("{file} option.{key}=hunter2")), own(&file).with_environment(&variable)]
+            {
+                if accepted.contains(&kind) {
+                    assert_eq!(options(&layers)["server_side_encryption"], kind);
+                } else {
+                    assert_rejected(&layers, "server_side_encryption");
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn the_plugins_keys_are_mapped_for_each_backend() {
     let directory =
         plugin("filesystem.FileSystemStorage", "storage.root=/mnt key.prefix=a/b- chunk.size=4096");

@@ -25,6 +25,7 @@ mod os_disk;
 mod os_http_client;
 mod os_net;
 mod os_object_store;
+mod os_store_client;
 pub mod process;
 mod read_buffer;
 mod reserved_port;

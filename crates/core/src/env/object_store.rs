@@ -5,6 +5,8 @@
 
 use std::io;
 use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -13,6 +15,9 @@ use crate::types::Ms;
 
 /// The key, after the prefix, of the object that marks a store as a cluster's. It has one cluster id on each line.
 pub const CLUSTER_MARKER: &str = "ottla-cluster-id";
+
+/// The option that names a file of trusted certificates. It is the only one that the `object_store` crate does not know.
+pub(crate) const CA_BUNDLE: &str = "ca_bundle";
 
 /// The result of a request to an object store.
 pub type StoreFuture<'a, T> = BoxFuture<'a, io::Result<T>>;
@@ -41,6 +46,47 @@ pub struct Bucket {
     pub defaults: Vec<(String, String)>,
     /// Options from the configuration, which override `defaults` and earlier entries. An unknown name is an error.
     pub options: Vec<(String, String)>,
+    /// Set before a client is created. The wrapper keeps this public type unwind-safe.
+    tls: Option<Arc<AssertUnwindSafe<rustls::ClientConfig>>>,
+}
+
+impl Bucket {
+    pub(crate) fn new(provider: Provider, name: &str) -> Bucket {
+        Bucket { provider, name: name.to_owned(), defaults: Vec::new(), options: Vec::new(), tls: None }
+    }
+
+    /// The value in effect for an option under any of its names, unless it is empty.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.defaults.iter().chain(&self.options).rfind(|(it, _)| short_name(it) == name)?;
+        Some(value.as_str()).filter(|value| !value.is_empty())
+    }
+
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.option(name).and_then(parse_flag).unwrap_or(false)
+    }
+
+    pub(crate) fn set_tls(&mut self, tls: rustls::ClientConfig) {
+        self.tls = Some(Arc::new(AssertUnwindSafe(tls)));
+    }
+
+    pub(super) fn tls(&self) -> Option<&rustls::ClientConfig> {
+        self.tls.as_deref().map(|tls| &tls.0)
+    }
+}
+
+/// The name of an option without its provider's prefix.
+pub(super) fn short_name(name: &str) -> &str {
+    let prefixes = ["aws_", "azure_storage_", "azure_", "google_"];
+    prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name)
+}
+
+/// Parses a boolean option as the `object_store` crate does.
+pub(super) fn parse_flag(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "1" | "true" | "on" | "yes" | "y" => Some(true),
+        "0" | "false" | "off" | "no" | "n" => Some(false),
+        _ => None,
+    }
 }
 
 /// An entry of a listing.

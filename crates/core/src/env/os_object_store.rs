@@ -21,7 +21,11 @@ use object_store::{Error, GetOptions, ObjectStoreExt as _, RetryConfig};
 use tokio::runtime::Runtime;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::object_store::{Bucket, ObjectInfo, ObjectStore, Provider, StoreFuture, UploadPart};
+use super::http_client::tls_error;
+use super::object_store::{
+    Bucket, CA_BUNDLE, ObjectInfo, ObjectStore, Provider, StoreFuture, UploadPart, short_name,
+};
+use super::os_store_client::StoreConnector;
 
 /// The crate's ten retries would use up the caller's deadline, which then reports a timeout instead of the cause.
 const RETRIES: usize = 2;
@@ -35,57 +39,68 @@ struct CloudStore {
     runtime: Option<Runtime>,
 }
 
-pub(super) fn connect(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
-    match build(bucket) {
-        // The HTTP client loads the system's root certificates even if it never uses TLS.
-        Err(error) if error.to_string().contains("No CA certificates") => {
-            let mut options = bucket.defaults.iter().chain(&bucket.options);
-            if !options.any(|(name, _)| name.ends_with("allow_http") || name.ends_with("use_emulator")) {
-                return Err(io::Error::other(
-                    "the system has no root certificates. Install ca-certificates or set SSL_CERT_FILE",
-                ));
-            }
-            let mut bucket = bucket.clone();
-            bucket.options.push(("disable_system_certificates".to_owned(), "true".to_owned()));
-            build(&bucket)
-        }
-        result => result,
-    }
+/// A request that failed in TLS, with the cause as a value that a higher layer can explain.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct TlsFailure {
+    message: String,
+    source: rustls::Error,
 }
 
-fn build(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+pub(super) fn connect(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {
+    let tls = bucket.tls().ok_or_else(|| io::Error::other("the bucket has no TLS configuration"))?;
+    let http = StoreConnector { tls: tls.clone() };
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_WITHIN, ..RetryConfig::default() };
     let name = &bucket.name;
     match bucket.provider {
         Provider::S3 => {
             let builder = configure(AmazonS3Builder::new(), bucket, AmazonS3Builder::with_config)?;
-            start(builder.with_bucket_name(name).with_retry(retry).build())
+            start(builder.with_bucket_name(name).with_retry(retry).with_http_connector(http).build())
         }
         Provider::Google => {
             let builder =
                 configure(GoogleCloudStorageBuilder::new(), bucket, GoogleCloudStorageBuilder::with_config)?;
-            start(builder.with_bucket_name(name).with_retry(retry).build())
+            start(builder.with_bucket_name(name).with_retry(retry).with_http_connector(http).build())
         }
         Provider::Azure => {
             let builder =
                 configure(MicrosoftAzureBuilder::new(), bucket, MicrosoftAzureBuilder::with_config)?;
-            start(builder.with_container_name(name).with_retry(retry).build())
+            start(builder.with_container_name(name).with_retry(retry).with_http_connector(http).build())
         }
     }
 }
 
-fn configure<B, K: FromStr>(mut builder: B, bucket: &Bucket, set: fn(B, K, String) -> B) -> io::Result<B> {
-    for (name, value) in &bucket.defaults {
-        if let Ok(key) = name.parse() {
-            builder = set(builder, key, value.clone());
-        }
+fn configure<B, K>(mut builder: B, bucket: &Bucket, set: fn(B, K, String) -> B) -> io::Result<B>
+where
+    K: FromStr + AsRef<str> + PartialEq,
+{
+    let invalid =
+        |name: &str, why: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} {why}"));
+    let defaults = bucket.defaults.iter().filter_map(|(name, value)| Some((name.parse().ok()?, name, value)));
+    let mut options: Vec<(K, &String, &String)> = defaults.collect();
+    for (name, value) in bucket.options.iter().filter(|(name, _)| short_name(name) != CA_BUNDLE) {
+        let key = name.parse().map_err(|_| invalid(name, "is not an option of this store"))?;
+        options.retain(|(overridden, ..)| *overridden != key);
+        options.push((key, name, value));
     }
-    for (name, value) in &bucket.options {
-        let unknown =
-            |_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} is not an option of this store"));
-        builder = set(builder, name.parse().map_err(unknown)?, value.clone());
+    for (key, name, value) in options {
+        check_value(short_name(key.as_ref()), value).map_err(|why| invalid(name, why))?;
+        builder = set(builder, key, value.clone());
     }
     Ok(builder)
+}
+
+/// The crate panics in every request if a value does not fit into its header or URL. The error does not quote it: it may be a secret.
+fn check_value(option: &str, value: &str) -> Result<(), &'static str> {
+    let is_url = |uri: hyper::Uri| uri.scheme().is_some() && uri.host().is_some_and(|host| !host.is_empty());
+    match option {
+        "service_account_key" | "proxy_ca_certificate" => Ok(()),
+        _ if value.contains(char::is_control) => Err("contains a line break or another control character"),
+        "endpoint" | "endpoint_url_s3" | "base_url" if !value.parse().is_ok_and(is_url) => {
+            Err("is not a URL such as https://host:port")
+        }
+        _ => Ok(()),
+    }
 }
 
 fn start<S>(built: object_store::Result<S>) -> io::Result<Arc<dyn ObjectStore>>
@@ -121,7 +136,11 @@ fn to_io_error(error: Error) -> io::Error {
         root = source;
     }
     let (message, cause) = (error.to_string(), root.to_string());
-    io::Error::new(kind, if message.contains(&cause) { message } else { format!("{message}: {cause}") })
+    let message = if message.contains(&cause) { message } else { format!("{message}: {cause}") };
+    match tls_error(&error) {
+        Some(cause) => io::Error::new(kind, TlsFailure { message, source: cause.clone() }),
+        None => io::Error::new(kind, message),
+    }
 }
 
 impl CloudStore {

@@ -22,6 +22,7 @@ use crate::config::remote_storage::{StoreConfig, StoreLocation};
 use crate::env::disk::read_exact_at;
 use crate::env::object_store::{ObjectStore, StoreFuture, UploadPart};
 use crate::env::{Env, Tasks};
+use crate::security::tls;
 use crate::storage::SegmentExport;
 use crate::telemetry::text::{escaped, shortened};
 use crate::types::Offset;
@@ -94,6 +95,7 @@ impl RemoteStore {
         // The S3 client would delete each object with `DeleteObjects`, which not every server has. The other clients ignore the name.
         if let StoreLocation::Bucket(bucket) = &mut config.location {
             bucket.defaults.insert(0, ("disable_bulk_delete".to_owned(), "true".to_owned()));
+            tls::secure_bucket(env, bucket)?;
         }
         let objects: Arc<dyn ObjectStore> = match &config.location {
             StoreLocation::Directory(root) => {
@@ -170,6 +172,9 @@ impl RemoteStore {
         }
         result.map_err(|error| {
             let why = error.to_string();
+            if let Some((reason, advice)) = tls::explain_store_certificate(&error) {
+                return failed(&format!("{reason} ({why})"), &advice);
+            }
             // The crate reports every failed listing as a generic error, with the status in its text.
             let has = |status: &str| why.contains(status);
             match error.kind() {

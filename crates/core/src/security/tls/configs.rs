@@ -10,7 +10,9 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::time_provider::TimeProvider;
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection, SupportedProtocolVersion,
+};
 
 use super::certificate::{Certificate, Purpose};
 use super::identity::Identities;
@@ -104,13 +106,8 @@ PrincipalRules::parse("DEFAULT")
 
         let verifier =
             ServerVerifier { trust: Arc::clone(&trust), checks_host_name: settings.checks_host_name };
-        let mut client = ClientConfig::builder_with_details(provider, time.clone())
-            .with_protocol_versions(&settings.client_versions)
-            .map_err(unusable)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(identities.clone());
-        client.resumption = Resumption::disabled();
+        let client = client_config(provider, &time, &settings.client_versions, &identities, verifier)
+            .map_err(unusable)?;
 
         Ok(Configs {
             server: Arc::new(server),
@@ -126,6 +123,30 @@ PrincipalRules::parse("DEFAULT")
             truststore_fingerprint: truststore.as_ref().map(Source::fingerprint),
         })
     }
+}
+
+/// Every outgoing connection gets its configuration from here, so that all of them trust by the same rules.
+fn client_config(
+    provider: Arc<CryptoProvider>,
+    time: &Arc<CertificateClock>,
+    versions: &[&'static SupportedProtocolVersion],
+    identities: &Arc<Identities>,
+    verifier: ServerVerifier,
+) -> Result<ClientConfig, rustls::Error> {
+    let mut client = ClientConfig::builder_with_details(provider, time.clone())
+        .with_protocol_versions(versions)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(identities.clone());
+    client.resumption = Resumption::disabled();
+    Ok(client)
+}
+
+/// The configuration of a client that has no `ssl.*` settings and no certificate of its own.
+pub(super) fn verifying_client(env: &Env, trust: Trust) -> Result<ClientConfig, rustls::Error> {
+    let (provider, time) = (aws_lc_rs::default_provider(), CertificateClock(Arc::clone(&env.clock)));
+    let verifier = ServerVerifier { trust: Arc::new(trust), checks_host_name: true };
+    client_config(Arc::new(provider), &Arc::new(time), rustls::DEFAULT_VERSIONS, &Arc::default(), verifier)
 }
 
 fn server_config(
@@ -157,7 +178,7 @@ fn server_config(
 }
 
 /// The system's CAs. One that cannot be used is skipped, because the operator has not chosen it.
-fn system_roots() -> Vec<rustls::pki_types::CertificateDer<'static>> {
+pub(super) fn system_roots() -> Vec<rustls::pki_types::CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
     roots.retain(|der| Certificate::parse(der).is_ok());
     roots
