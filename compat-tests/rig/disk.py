@@ -89,3 +89,40 @@ class Disk:
             subprocess.run(["umount", "-l", self.root], capture_output=True)
             self.mounted = False
         self.image.unlink(missing_ok=True)
+
+
+class ThinDisk(Disk):
+    """A thinly provisioned volume: while its pool is exhausted, the write-back of a block that was never written fails."""
+
+    # The smallest XFS has 300 MB.
+    MEGABYTES = 320
+
+    def __init__(self, directory, file_system):
+        self.pool = directory / "pool"
+        self.pool.mkdir()
+        run("mount", "-t", "tmpfs", "-o", f"size={self.MEGABYTES + 4}m", "none", self.pool)
+        super().__init__(self.pool / "disk", self.MEGABYTES, file_system)
+        self.unmount()
+        # Only free data blocks become unallocated again, so the file system's own journal keeps working.
+        run("fallocate", "-l", f"{self.MEGABYTES}m", self.image)
+        run("mount", "-o", "loop,noinit_itable" if file_system == "ext4" else "loop", self.image, self.root)
+        self.mounted = True
+
+    def settle(self):
+        """Writes everything out, and returns the free blocks to the pool."""
+        run("sync", "-f", self.root)
+        run("fstrim", self.root)
+
+    def exhaust_pool(self, settles=True):
+        if settles:
+            self.settle()
+        with open(self.pool / "filler", "wb") as filler:
+            subprocess.run(["cat", "/dev/zero"], stdout=filler, stderr=subprocess.DEVNULL, check=False)
+
+    def extend_pool(self):
+        (self.pool / "filler").unlink()
+
+    def end(self):
+        super().end()
+        if self.pool.is_mount():
+            run("umount", "-l", self.pool)
