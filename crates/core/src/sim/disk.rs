@@ -482,7 +482,7 @@ impl FileNode {
         for (op, kept) in pending.iter().zip(&kept) {
             match op {
                 FileOp::SetLen(len) if kept.length => {
-                    now.resize(*len, 0);
+                    resize(&mut now, *len);
                     room = room.min(*len);
                 }
                 FileOp::SetLen(_) => {}
@@ -502,6 +502,15 @@ impl FileNode {
         self.durable_room = self.room;
         self.content = now.clone();
         self.durable = now;
+    }
+}
+
+/// [`Vec::resize`], which takes tens of milliseconds for the reserve of a log directory in an unoptimised build.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    match len.checked_sub(content.len()) {
+        Some(added) if content.is_empty() => *content = vec![0; added],
+        Some(added) => content.extend_from_slice(&vec![0; added]),
+        None => content.truncate(len),
     }
 }
 
@@ -1192,7 +1201,7 @@ impl File for SimFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         assert!(self.writable, "{} was opened to read", self.name);
         self.with(Call::Write, |file, _, _| {
-            file.content.resize(len as usize, 0);
+            resize(&mut file.content, len as usize);
             file.room = file.room.min(len as usize);
             file.pending.push(FileOp::SetLen(len as usize));
             Ok(())
