@@ -46,7 +46,7 @@ impl<'a> ReplicaThrottle<'a> {
 /// How long the follower must not fetch the partition, if at all. A follower with a full disk does not fetch: it would count as
 /// caught up while the partition is idle, and then delay the first produce.
 pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
-    if partition.log_dir().is_full() {
+    if partition.log_dir().is_full_for(partition.topic()) {
         return Some(LOOK_FOR_ROOM_MS);
     }
     let quota = &partition.shared().throttles.follower;

@@ -8,7 +8,9 @@ use std::path::Path;
 
 use bytes::{Buf as _, BufMut as _};
 
+use super::dir::Purpose;
 use super::fault::{At as _, StorageError, unless_full};
+use super::log::state::LogPath;
 use super::producer_state::{BatchMetadata, ProducerState};
 use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
@@ -69,16 +71,17 @@ impl EvictedBatches {
     }
 
     /// Durably replaces the file. A full disk is no error, because the eviction that frees space must go on.
-    pub(super) fn write(&self, disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
+    pub(super) fn write(&self, log: &LogPath) -> Result<(), StorageError> {
         if self.0.is_empty() {
             return Ok(());
         }
-        let path = log_dir.join(FILE_NAME);
-        match replace_file(disk, &path, &self.to_bytes()) {
+        let (path, content) = (log.path().join(FILE_NAME), self.to_bytes());
+        let replace = || match replace_file(log.files().disk, &path, &content) {
             // The log was deleted or moved meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => unless_full(result.at(&path)),
-        }
+            result => result.at(&path),
+        };
+        unless_full(log.log_dir().with_reserve(Purpose::Deletion, replace))
     }
 
     /// A file that cannot be read counts as empty: the log is usable without it.

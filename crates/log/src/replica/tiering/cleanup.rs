@@ -93,8 +93,8 @@ impl Cleanup {
                 .local_tier()
                 .local_segment(Offset::MIN)?
                 .filter(|first| first.info.base < forced_to || exceeds_local_retention(first, &config, now));
-            if first.is_some_and(|first| first.is_active) && !log.log_dir().is_full() {
-                log.roll_now(now)?;
+            if first.is_some_and(|first| first.is_active) {
+                log.local_tier().roll_for_upload(now)?;
             }
             Ok(first.filter(|first| !first.is_active).map(|first| first.info))
         })

@@ -1,7 +1,7 @@
 //! The checkpoint files, written from what the logs have told.
 
-use super::LogDir;
 use super::marks::Table;
+use super::{LogDir, Purpose};
 use crate::storage::checkpoint;
 use crate::storage::fault::{At, StorageError};
 use crate::storage::files::DELETED;
@@ -189,8 +189,9 @@ impl LogDir {
             return Err(self.offline());
         }
         on_disk.recent = true;
-        let lines = points.iter().map(|(tp, offset)| (tp, *offset));
-        let written = self.watch(checkpoint::write_recent_points(&*self.disk, &self.path, &all, lines));
+        let lines = || points.iter().map(|(tp, offset)| (tp, *offset));
+        let write = || checkpoint::write_recent_points(&*self.disk, &self.path, &all, lines());
+        let written = self.watch(self.with_reserve(Purpose::Checkpoint, write));
         if written.is_err() {
             // Where there was only no room, whoever wants them next has to have all written.
             on_disk.all = None;
@@ -203,8 +204,9 @@ impl LogDir {
         if self.is_failed() {
             return Err(self.offline());
         }
-        let lines = offsets.iter().map(|(tp, offset)| (tp, *offset));
-        self.watch(checkpoint::write_offsets(&*self.disk, &self.path.join(name), lines))
+        let lines = || offsets.iter().map(|(tp, offset)| (tp, *offset));
+        let write = || checkpoint::write_offsets(&*self.disk, &self.path.join(name), lines());
+        self.watch(self.with_reserve(Purpose::Checkpoint, write))
     }
 
     /// A log that the next start would have to recover.

@@ -1,7 +1,7 @@
 //! What state a log directory is in: failed, cordoned, full.
 //!
 //! One that *fails* is out of use until the node starts again. One that *has no room* is not: what is in it can be read, and appends
-//! are tried as ever. It counts as full from the first write that found no room until there has been some for a while.
+//! are tried as ever unless its reserve is short. It counts as full from the first write that found no room until there has been some for a while.
 
 use std::sync::atomic::Ordering;
 

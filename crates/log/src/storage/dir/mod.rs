@@ -4,7 +4,7 @@
 //!
 //! One [`LogDir`]: here its lock and the files that are to go; `condition` (failed, cordoned, full), `marks` (what the logs tell), `checkpoints`
 //! (the files that are written from that), `journaling` (commits and checkpoints of its journal), `synced_offsets` (how far
-//! its logs have been durable).
+//! its logs have been durable), `reserve` (the space that is held back for freeing space).
 
 mod bulk_sync;
 mod calls;
@@ -13,6 +13,7 @@ mod condition;
 mod journaling;
 mod marks;
 mod news;
+mod reserve;
 mod synced_format;
 mod synced_offsets;
 
@@ -30,6 +31,7 @@ use crate::env::disk::LockGuard;
 use crate::types::{CollectBTree, Ms, TopicPartition};
 use checkpoints::Points;
 use marks::Table;
+use reserve::Reserve;
 use synced_offsets::SyncedOffsetsFile;
 
 pub(crate) use bulk_sync::{BulkSync, SYNCED_ONE_BY_ONE_MAX};
@@ -37,6 +39,7 @@ pub(crate) use calls::{CallKind, DiskCalls};
 pub(super) use journaling::UnsyncedSegments;
 pub(super) use marks::Marks;
 pub use news::DirNews;
+pub(super) use reserve::Purpose;
 pub(super) use synced_format::SyncedEnd;
 
 /// Kafka's lock file in each log directory.
@@ -66,6 +69,7 @@ pub struct LogDir {
     writing: Mutex<Points>,
     journal: OnceLock<Journal>,
     synced_file: SyncedOffsetsFile,
+    reserve: Reserve,
     _lock: Box<dyn LockGuard>,
 }
 
@@ -106,6 +110,7 @@ impl LogDir {
             writing: Mutex::new(Points { all: None, recent: true }),
             journal: OnceLock::new(),
             synced_file: SyncedOffsetsFile::default(),
+            reserve: Reserve::default(),
             _lock: lock,
         })
     }

@@ -420,8 +420,8 @@ impl Log {
         self.revive(offset, RemovedSegments::Deleted)
     }
 
-    /// Makes a little room on a full disk to write down that the log start offset has moved: nothing that lies below it goes before. To be
-    /// called right before that is written, or others fill the room.
+    /// Empties the indexes of the segments below the log start offset, so that its checkpoint fits on a full disk. This is the last resort
+    /// of a log directory without a reserve, such as one that an older release has filled. Call it right before that checkpoint.
     pub fn make_room_for_start(&mut self) -> Result<(), StorageError> {
         self.retention().free_space_for_start()
     }

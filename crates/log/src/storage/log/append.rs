@@ -1,10 +1,13 @@
 //! Appends to the active segment, and rolls to the next one. Both leave their syncs to `sync.rs`, with one exception in [`Log::roll`].
 
 use std::io::IoSlice;
+use std::sync::Arc;
 
 use super::state::{Incoming, needs_roll, new_segment};
 use super::{AppendBy, AppendError, AppendInfo, Log};
+use crate::config::internal_topics::REMOTE_LOG_METADATA;
 use crate::env::shortage;
+use crate::storage::dir::Purpose;
 use crate::storage::fault::{StorageError, unless_full};
 use crate::storage::files::LOG;
 use crate::storage::gaps::UNSPANNED_GAP_MIN;
@@ -154,8 +157,26 @@ impl Log {
         places.iter().enumerate().position(overflows).unwrap_or(places.len())
     }
 
-    /// Writes `parts`, which hold the batches at `places`, to one segment, and journals them if it may.
+    /// Every append passes here. Only `__remote_log_metadata` may use the reserve of the log directory, or the space that it lacks.
     fn write(&mut self, parts: &[IoSlice<'_>], places: &[BatchAt], now: Ms) -> Result<(), StorageError> {
+        if *self.dir.tp().topic == *REMOTE_LOG_METADATA {
+            let log_dir = Arc::clone(self.dir.log_dir());
+            return log_dir
+                .with_reserve(Purpose::RemoteLogMetadata, || self.write_batches(parts, places, now));
+        }
+        if self.dir.log_dir().is_reserve_short() {
+            return self.after(Err(StorageError::Full { path: self.dir.path().to_owned() }));
+        }
+        self.write_batches(parts, places, now)
+    }
+
+    /// Writes `parts`, which hold the batches at `places`, to one segment, and journals them if it may.
+    fn write_batches(
+        &mut self,
+        parts: &[IoSlice<'_>],
+        places: &[BatchAt],
+        now: Ms,
+    ) -> Result<(), StorageError> {
         let (Some(first), Some(last)) = (places.first(), places.last()) else { return Ok(()) };
         let end_before = self.offsets.end();
         assert!(first.base_offset >= end_before, "an offset is not used twice");
@@ -271,6 +292,11 @@ impl Log {
         }
         let rolled = self.roll(self.offsets.end(), now);
         self.after(rolled)
+    }
+
+    /// [`Log::roll_now`] for a segment that is to leave the disk, which may use the reserve of the log directory.
+    pub(in crate::storage) fn roll_to_free(&mut self, purpose: Purpose, now: Ms) -> Result<(), StorageError> {
+        Arc::clone(self.dir.log_dir()).with_reserve(purpose, || self.roll_now(now))
     }
 
     /// Closes the active segment and begins the next one at `base`.

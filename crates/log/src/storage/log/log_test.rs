@@ -34,6 +34,9 @@ mod producers;
 #[path = "recovery_test.rs"]
 mod recovery;
 
+#[path = "reserve_test.rs"]
+mod reserve;
+
 #[path = "shortage_test.rs"]
 mod shortage;
 
@@ -717,31 +720,6 @@ fn retention_removes_once_the_start_is_durable() {
 }
 
 #[test]
-fn retention_makes_room_on_a_full_disk() {
-    let in_many_segments = LogConfig { retention_bytes: 4000, ..LogConfig::clone(&small()) };
-    let in_one = LogConfig { retention_bytes: 0, index_interval_bytes: 200, ..LogConfig::default() };
-    for config in [in_many_segments, in_one] {
-        let disk = SimDisk::new();
-        let (manager, mut log) = log_on(&disk, Arc::new(config));
-        fill(&mut log, 100);
-        log.write_out_indexes().unwrap();
-        log.sync_now().unwrap();
-        let (end, size) = (log.log_end_offset(), log.size().unwrap());
-        disk.set_capacity(Some(disk.used()));
-        assert!(append(&mut log, &batch(20, NOW)).is_err(), "there is no room");
-
-        assert!(log.delete_old_segments(NOW, end).unwrap() > 0);
-        assert_eq!(manager.settle_starts(), [tp()], "it is written down where the log begins then");
-        log.reap(NOW).unwrap();
-        log.sync_now().unwrap();
-        log.reap(NOW).unwrap();
-        assert!(log.size().unwrap() < size);
-        let start = log.log_start_offset();
-        assert_contiguous(&read_all(&mut log, start, 500), start, end);
-    }
-}
-
-#[test]
 fn closed_segments_go_from_a_full_disk_though_the_active_one_cannot_be_closed() {
     let disk = SimDisk::new();
     let (manager, mut log) = log_on(&disk, small());
@@ -756,23 +734,9 @@ fn closed_segments_go_from_a_full_disk_though_the_active_one_cannot_be_closed() 
     disk.set_capacity(Some(disk.used()));
     assert!(append(&mut log, &batch(20, NOW)).is_err(), "there is no room");
     assert_eq!(log.delete_old_segments(NOW + 8 * 24 * 3600 * 1000, end).unwrap(), segments - 1);
+    log.make_room_for_start().unwrap();
     assert_eq!(manager.settle_starts(), [tp()]);
-}
-
-/// Whoever reads it would else have to look through all that lies before.
-#[test]
-fn the_active_segment_keeps_its_indexes_where_only_others_go_from_a_full_disk() {
-    let disk = SimDisk::new();
-    let (_manager, mut log) = log_on(&disk, small());
-    fill(&mut log, 100);
-    log.write_out_indexes().unwrap();
-    let active = bases(&log).pop().unwrap();
-    let index = || disk.metadata(Path::new(&format!("/data/t-0/{active:020}.index"))).unwrap().len;
-    let (end, before) = (log.log_end_offset(), index());
-    disk.set_capacity(Some(disk.used()));
-    assert!(append(&mut log, &batch(20, NOW)).is_err(), "there is no room");
-    assert!(log.delete_old_segments(NOW + 8 * 24 * 3600 * 1000, end).unwrap() > 0);
-    assert!(before > 0 && index() == before);
+    assert_eq!(log.reap(NOW).unwrap(), segments - 1);
 }
 
 #[test]

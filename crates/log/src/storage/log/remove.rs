@@ -224,8 +224,7 @@ impl Log {
         self.truncate_fully(offset, RemovedSegments::Deleted)?;
         self.producers = producers;
         let evicted = EvictedBatches::below(&self.producers, offset);
-        let written =
-            self.take_snapshot(offset).and_then(|()| evicted.write(self.dir.files().disk, self.dir.path()));
+        let written = self.take_snapshot(offset).and_then(|()| evicted.write(&self.dir));
         self.after(written)
     }
 
@@ -245,7 +244,7 @@ impl Log {
             (files.open(offset, SNAPSHOT, OpenMode::Create)?, files.path(offset, SNAPSHOT));
         snapshot.write_at(0, &[IoSlice::new(&producers.to_bytes())]).at(&path)?;
         synced(snapshot.sync(), &path)?;
-        EvictedBatches::below(&producers, offset).write(files.disk, files.dir)?;
+        EvictedBatches::below(&producers, offset).write(&self.dir)?;
         let path = files.dir.join(LEADER_EPOCHS);
         replace_file(files.disk, &path, with_checksum(epochs.to_text()).as_bytes()).at(&path)?;
         self.lower_durable_end(0)?;

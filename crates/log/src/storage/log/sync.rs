@@ -37,7 +37,8 @@ impl Log {
         }
     }
 
-    /// True if `flush.messages` or `flush.ms` asks for a sync, a closed segment is not durable yet, or a full disk has rejected the tail.
+    /// True if `flush.messages` or `flush.ms` asks for a sync, a closed segment is not durable yet, or a full disk has rejected the tail
+    /// or waits for a deletion that needs durable names.
     pub fn sync_due(&self, now: Ms) -> bool {
         let Some((offsets, since)) = self.durability.backlog(self.offsets.end()) else { return false };
         let closed = self.segments.len().saturating_sub(1);
@@ -45,6 +46,7 @@ impl Log {
             || now.saturating_sub(since) >= self.config.flush_ms
             || self.segments.get(closed).and_then(|it| it.tail()).is_some_and(|tail| tail.awaits_space())
             || self.segments.iter().take(closed).any(|segment| segment.unsynced)
+            || (self.dir.log_dir().is_full() && !self.durability.are_names_durable())
     }
 
     /// The next sync, which runs without the log. Returns `None` if none is needed or one is in flight. Ask again after [`Log::synced`]:
@@ -83,6 +85,7 @@ impl Log {
             files,
             replace: epochs.map(|content| (self.dir.path().join(LEADER_EPOCHS), content)),
             dirs: dirs.into_iter().filter(|(is_due, _)| *is_due).map(|(_, path)| path.to_owned()).collect(),
+            is_tiered: self.offsets.is_tiered(),
         };
         Some(SyncJob::new(&self.dir, ticket, work))
     }

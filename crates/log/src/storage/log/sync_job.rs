@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::state::{PartitionDir, SyncTicket};
 use crate::env::File;
 use crate::env::disk::{put_in_place, replace_file, write_beside};
-use crate::storage::dir::{BulkSync, LogDir, Marks};
+use crate::storage::dir::{BulkSync, LogDir, Marks, Purpose};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::tail::TailedFile;
 use crate::types::{Offset, TopicId, TopicPartition, WriteBug};
@@ -35,6 +35,8 @@ pub(super) struct SyncWork {
     /// The leader epoch checkpoint and its new content.
     pub(super) replace: Option<(PathBuf, Vec<u8>)>,
     pub(super) dirs: Vec<PathBuf>,
+    /// An eviction waits for the recovery point, and that for the leader epochs. So they may use the reserve if the log is tiered.
+    pub(super) is_tiered: bool,
 }
 
 /// The outcome of a [`SyncJob`], for [`super::Log::synced`].
@@ -90,7 +92,9 @@ impl SyncJob {
         let bulk =
             if self.work.tail.is_some() && bulk == BulkSync::Confirm { BulkSync::OneByOne } else { bulk };
         let tail = self.work.tail.as_ref().filter(|_| !WriteBug::SyncsWithoutTail.is_planted());
-        let written = tail.map_or(Ok(()), |tail| tail.write_for_sync().at(&self.dir.path_of(&self.tp)));
+        let written = tail.map_or(Ok(()), |tail| {
+            self.dir.with_reserve(Purpose::Tail, || tail.write_for_sync().at(&self.dir.path_of(&self.tp)))
+        });
         let has_records = !written.as_ref().is_err_and(StorageError::is_full);
         let outcome = unless_full(self.dir.watch(written)).and_then(|()| {
             let has_epochs = self.sync(bulk)?;
@@ -164,7 +168,13 @@ impl SyncJob {
         let mut whole = true;
         if let Some((path, content)) = &self.work.replace {
             self.dir.count_sync_step();
-            match replace_file(&**self.dir.disk(), path, content).at(path) {
+            let replace = || replace_file(&**self.dir.disk(), path, content).at(path);
+            let replaced = if self.work.is_tiered {
+                self.dir.with_reserve(Purpose::Deletion, replace)
+            } else {
+                replace()
+            };
+            match replaced {
                 Err(full) if full.is_full() => {
                     self.dir.note_full();
                     whole = false;

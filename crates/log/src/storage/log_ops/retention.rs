@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use crate::schema::messages::describe_partition_activity::Hold;
-use crate::storage::fault::{At, StorageError};
+use crate::storage::dir::Purpose;
+use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::LOG;
 use crate::storage::log::Log;
 use crate::storage::retention::{self, Breach, SegmentInfo};
@@ -30,11 +31,7 @@ impl<'a> Retention<'a> {
             return Ok(());
         }
         self.log.ready()?;
-        self.empty_indexes(self.log.segments().floor(self.log.offsets().next_local_start()))
-    }
-
-    /// Frees a little space on a full disk with the indexes of the first `count` segments.
-    pub(super) fn empty_indexes(&mut self, count: usize) -> Result<(), StorageError> {
+        let count = self.log.segments().floor(self.log.offsets().next_local_start());
         let (files, segments) = self.log.segments_mut();
         let emptied = segments.empty_indexes(files, count);
         self.log.after(emptied)
@@ -55,20 +52,52 @@ impl<'a> Retention<'a> {
         self.log.ready()?;
         let infos = self.segment_infos(now);
         let (infos, start) = (self.log.after(infos)?, self.log.offsets().next_local_start());
-        let (mut count, breach) = retention::breach(&infos, self.log.config(), start, high_watermark, now);
+        let (count, breach) = retention::breach(&infos, self.log.config(), start, high_watermark, now);
+        let count = self.schedule_segments(count, breach, now)?;
+        if self.log.dir().log_dir().is_full() {
+            self.schedule_committed(&infos, high_watermark, now);
+            if self.is_active_segment_deleted() {
+                self.log.dir().reap_later();
+            }
+        }
+        Ok(count)
+    }
+
+    /// Schedules the deletion of the committed records of a segment that only the high watermark keeps.
+    ///
+    /// Followers with full disks do not fetch, so the high watermark stands still, and they may not even know its last value. They do adopt
+    /// the log start offset. The follower that holds the high watermark back can then delete all it has, and resumes fetching.
+    fn schedule_committed(&mut self, infos: &[SegmentInfo], high_watermark: Offset, now: Ms) {
+        let (start, end) = (self.log.offsets().next_local_start(), self.log.offsets().end());
+        let (due, breach) = retention::breach(infos, self.log.config(), start, end, now);
+        if start < high_watermark && infos[..due].last().is_some_and(|last| last.end > high_watermark) {
+            tracing::info!(
+                "Deleting the records of {} below its high watermark {high_watermark} due to {breach}: the disk is full",
+                self.log.dir().tp()
+            );
+            self.log.schedule_start(high_watermark);
+        }
+    }
+
+    /// True if the active segment has records, and all of them are below the log start offset.
+    fn is_active_segment_deleted(&self) -> bool {
+        let offsets = self.log.offsets();
+        offsets.log_start() == offsets.end()
+            && self.log.segments().end_position().is_some_and(|(_, size)| size > 0)
+    }
+
+    /// Schedules the deletion of the first `count` segments, and returns how many of them can go.
+    fn schedule_segments(&mut self, count: usize, breach: Breach, now: Ms) -> Result<usize, StorageError> {
         if count == 0 {
             return Ok(0);
         }
-        let closed = infos.len() - 1;
-        if self.log.dir().log_dir().is_full() {
-            // A roll takes disk space, so the closed segments go first.
-            count = count.min(closed.max(1));
-            self.empty_indexes(count)?;
+        if count == self.log.segments().len() {
+            let rolled = self.log.roll_to_free(Purpose::Deletion, now);
+            // If even the reserve does not suffice for the roll, the closed segments make space for the next one.
+            if count > 1 { unless_full(rolled)? } else { rolled? }
         }
-        if count > closed {
-            self.log.roll_now(now)?;
-        }
-        let count = count.min(self.log.segments().len() - 1);
+        let (count, start) =
+            (count.min(self.log.segments().len() - 1), self.log.offsets().next_local_start());
         let Some(base) = self.log.segments().get(count).map(|segment| segment.base) else { return Ok(0) };
         self.log_deletion(count, breach);
         self.log.schedule_start(base.max(start));
@@ -81,10 +110,15 @@ impl<'a> Retention<'a> {
 
     /// See [`Log::reap`].
     pub(in crate::storage) fn reap(&mut self, now: Ms) -> Result<usize, StorageError> {
+        self.log.ready()?;
+        let durable = self.log.dir().durable_start();
+        self.log.apply_scheduled_start(durable);
+        // Kafka keeps such a segment until an append rolls it, and a full disk takes no append.
+        if self.log.dir().log_dir().is_full() && self.is_active_segment_deleted() {
+            let rolled = self.log.roll_to_free(Purpose::Deletion, now);
+            unless_full(rolled.inspect_err(|_| self.log.dir().reap_later()))?;
+        }
         let log = &mut *self.log;
-        log.ready()?;
-        let durable = log.dir().durable_start();
-        log.apply_scheduled_start(durable);
         if log.swap().has_pass() {
             // The segments that compaction reads stay until its pass has ended.
             log.dir().reap_later();

@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use super::retention::Retention;
+use crate::storage::dir::Purpose;
 use crate::storage::evicted_batches::EvictedBatches;
-use crate::storage::fault::StorageError;
+use crate::storage::fault::{StorageError, unless_full};
 use crate::storage::files::LOG;
 use crate::storage::leader_epochs::LeaderEpochs;
 use crate::storage::log::Log;
@@ -60,7 +60,7 @@ pub(crate) struct Eviction {
 impl Eviction {
     /// Makes durable what recovery needs once the segment is gone. Blocks.
     pub(crate) fn prepare(&self) -> Result<(), StorageError> {
-        self.log.log_dir().watch(self.batches.write(self.log.files().disk, self.log.path()))?;
+        self.log.log_dir().watch(self.batches.write(&self.log))?;
         self.sync()
     }
 
@@ -154,6 +154,11 @@ impl<'a> LocalTier<'a> {
         closed.fold((0, 0), |(count, bytes), segment| (count + 1, bytes + u64::from(segment.size)))
     }
 
+    /// Closes the active segment, so that it can be uploaded. On a full disk it may have to wait until other segments are evicted.
+    pub(crate) fn roll_for_upload(&mut self, now: Ms) -> Result<(), StorageError> {
+        unless_full(self.log.roll_to_free(Purpose::UploadRoll, now))
+    }
+
     /// Starts the eviction of the first segment, which begins at `base`. Returns `None` until the log is durable beyond that segment.
     pub(crate) fn begin_eviction(&mut self, base: Offset) -> Result<Option<Eviction>, StorageError> {
         self.log.ready()?;
@@ -163,9 +168,6 @@ impl<'a> LocalTier<'a> {
         // The next segment's name and its producer snapshot must be durable too.
         if recovery_point < next || (recovery_point == next && !log.durability().are_names_durable()) {
             return Ok(None);
-        }
-        if log.dir().log_dir().is_full() {
-            Retention::new(log).empty_indexes(1)?;
         }
         let (generation, batches) =
             (log.segments().version().generation, EvictedBatches::below(log.producers(), next));
@@ -189,8 +191,7 @@ impl<'a> LocalTier<'a> {
         if self.is_outdated(eviction) || self.next_after_evictable(eviction.base).is_none() {
             return Ok(false);
         }
-        let delay =
-            if self.log.dir().log_dir().is_full() { 0 } else { self.log.config().file_delete_delay_ms };
+        let delay = self.log.config().file_delete_delay_ms;
         let removed = self.log.dir().remove_file(eviction.base, LOG, now.saturating_add(delay));
         self.log.after(removed)?;
         self.log.evict_first_segment();

@@ -10,7 +10,7 @@ use super::dir_name::NAME_BYTES_MAX;
 use super::{Entry, Manager, topic_id_in};
 use crate::env::{Disk, Env};
 use crate::storage::checkpoint;
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{LogDir, Purpose};
 use crate::storage::fault::{At, StorageError, unless_full};
 use crate::storage::files::is_of_records;
 use crate::storage::log::Log;
@@ -324,7 +324,7 @@ pub(super) fn rename_dir(
     suffix: &str,
 ) -> Result<PathBuf, StorageError> {
     let to = other_path(dir, tp, unique, suffix);
-    let renamed = dir.disk().rename(from, &to).at(from);
+    let renamed = dir.with_reserve(Purpose::Checkpoint, || dir.disk().rename(from, &to).at(from));
     dir.watch(renamed)?;
     Ok(to)
 }

@@ -84,12 +84,16 @@ impl Manager {
             if set_back_by > 0 {
                 dir.clock_set_back(set_back_by);
             }
+            // A full disk does not wait for `file.delete.delay.ms`.
+            let removes_until = if dir.is_full() { Ms::MAX } else { now };
             // A deleted log leaves the checkpoint before its directory is removed, or it would count as missing after a crash. On a full
             // disk that succeeds only afterwards.
-            let is_still_named = dir.removes_checkpointed_log(now) && dir.write_recovery_points().is_err();
+            let is_still_named =
+                dir.removes_checkpointed_log(removes_until) && dir.write_recovery_points().is_err();
             let points = points || is_still_named;
             // A failure has taken the directory offline and said so.
-            let _ = dir.remove_doomed(now);
+            let _ = dir.remove_doomed(removes_until);
+            dir.tick_reserve();
             dir.look_for_room();
             self.measure_space(dir, now);
             dir.tick_journal(now);
