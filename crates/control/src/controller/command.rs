@@ -382,6 +382,13 @@ pub struct LogDirsState {
     pub cordoned: Option<Vec<Uuid>>,
 }
 
+impl LogDirsState {
+    /// Among the `full` directories, says that they still take appends to `__remote_log_metadata`. No directory has this reserved id, so
+    /// an older controller ignores it.
+    #[doc(hidden)]
+    pub const HAS_RESERVE: Uuid = Uuid::from_u128(99);
+}
+
 /// New in-sync replicas of a partition, as its leader wants them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IsrChange {

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
+use crate::config::internal_topics::REMOTE_LOG_METADATA;
 use crate::metadata::topics::directory;
 use crate::metadata::versions::{CORDONED_LOG_DIRS, LOG_DIRS};
 use crate::metadata::{Broker, MetadataDelta, NO_LEADER, Partition, ReplicaInDir};
@@ -98,7 +99,9 @@ fn without_room(facts: &Facts<'_>, broker: NodeId, full: &[Uuid]) -> Vec<Metadat
             && p.directory_of(broker).is_some_and(|dir| full.contains(&dir))
     };
     let mut records = Vec::new();
-    for topic in facts.image.topics().iter() {
+    // Uploads free the disks, and need this topic to keep its minimum ISR.
+    let has_reserve = |topic: &str| topic == REMOTE_LOG_METADATA && full.contains(&LogDirsState::HAS_RESERVE);
+    for topic in facts.image.topics().iter().filter(|topic| !has_reserve(&topic.name)) {
         for (index, partition) in topic.iter().filter(|(_, partition)| concerns(partition)) {
             // An election without loss: room is no reason for any.
             let mut change = electorate.change(topic, index, partition);

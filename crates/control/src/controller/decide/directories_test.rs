@@ -156,6 +156,23 @@ fn a_full_directory_gives_way_to_whoever_is_in_sync_and_to_nobody_else() {
     }
 }
 
+#[test]
+fn remote_log_metadata_keeps_its_isr_while_a_full_directory_has_a_reserve_for_it() {
+    let mut cluster = Cluster::new(0).of_two_dirs();
+    let new = NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..topic(REMOTE_LOG_METADATA, -1, -1) };
+    let replica =
+        ReplicaInDir { dir: Uuid::from_u128(1100), topic: cluster.create(new).unwrap().id, partition: 0 };
+    assert_eq!(cluster.assign_all(1, vec![replica]), [Ok(())]);
+    let isr = |cluster: &Cluster| {
+        cluster.image.topics().get(REMOTE_LOG_METADATA).unwrap().partition(0).unwrap().isr.to_vec()
+    };
+
+    cluster.tell(1, &[], &[1100, LogDirsState::HAS_RESERVE.as_u128()]);
+    assert_eq!((cluster.shape().1, isr(&cluster)), (vec![2, 3], vec![1, 2, 3]));
+    cluster.tell(1, &[], &[1100]);
+    assert_eq!(isr(&cluster), [2, 3]);
+}
+
 /// Has broker 1 say that these of its directories are cordoned. Tells how many records that takes.
 fn cordon(cluster: &mut Cluster, cordoned: &[u128]) -> usize {
     let state = LogDirsState { cordoned: Some(dirs(cordoned)), ..LogDirsState::default() };
