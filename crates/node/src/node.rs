@@ -600,7 +600,11 @@ async fn open_logs(env: &Env, setup: &Setup) -> Result<Arc<LogManager>, NodeErro
     };
     let (disk, now) = (Arc::clone(&env.disk), env.clock.now());
     let dirs: Vec<PathBuf> = setup.log_directories.iter().map(|dir| dir.path.clone()).collect();
-    let opened = env.tasks.run_blocking(move || LogManager::open(disk, &dirs, manager_config, now)).await;
+    let open = move || {
+        LogManager::open(disk, &dirs, manager_config, now)
+            .inspect(|logs| logs.dirs().iter().for_each(|dir| dir.enable_reserve()))
+    };
+    let opened = env.tasks.run_blocking(open).await;
     let mut logs = opened.ok_or(NodeError::Stopped)??;
     setup.failed_directories.iter().for_each(|path| logs.add_unusable(path));
     if !setup.layers.boolean("remote.log.storage.system.enable") {

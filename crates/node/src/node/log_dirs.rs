@@ -80,6 +80,11 @@ impl LogDirsWatch {
             // Below `metadata.version` 3.7-IV2 partitions name no directory. Theirs is this one.
             state.full.push(directory::MIGRATING);
         }
+        if !state.full.is_empty()
+            && self.logs.dirs().iter().all(|dir| !dir.is_full() || dir.has_reserve_for_uploads())
+        {
+            state.full.push(LogDirsState::HAS_RESERVE);
+        }
         if state.offline.iter().any(|id| !self.known.contains(id)) {
             self.untold_since.get_or_insert(now);
         }
