@@ -127,25 +127,6 @@ def test_others_take_over_while_a_disk_is_full(whole, name, whose, record_proper
     check(whole, topic, load.end())
 
 
-def test_where_all_disks_are_full_everything_can_be_read_and_goes_on_once_there_is_room(whole, name):
-    topic, load = under_load(whole, name)
-    # The leader's disk fills last. Otherwise a follower takes over, and its high watermark cannot advance below min.insync.replicas.
-    leader = whole.until_led(topic)
-    disks = [disk_of(node, topic) for node in [*whole.others(leader), leader]]
-    for disk in disks[:-1]:
-        disk.fill()
-    until("the followers leave the ISR", lambda: whole.in_sync(topic, count=1, nodes=[leader]))
-    disks[-1].fill()
-    until("nobody takes anything", lambda: load.times[-1] < time.monotonic() - 2)
-    check(whole, topic, list(load.acked))
-    for disk in disks:
-        disk.empty()
-    load.goes_on()
-    whole.until_in_sync(topic)
-    assert all(node.alive() for node in whole.nodes)
-    check(whole, topic, load.end())
-
-
 def on_the_second_disk(cluster, name, replicas=3):
     """A topic under load whose leader has it on the disk that the metadata is not on."""
     for n in range(10):

@@ -15,7 +15,7 @@ class Cluster:
     `disks` of its own: the metadata is on the first, the partitions are on all of them.
     """
 
-    def __init__(self, name, nodes=3, properties=None, kind=None, controllers=3, network=None, disks=0, megabytes=1024):
+    def __init__(self, name, nodes=3, properties=None, kind=None, controllers=3, network=None, disks=0, megabytes=1024, file_system="ext4"):
         self.name, self.network = name, network
         self.nodes = []
         for i in range(1, nodes + 1):
@@ -26,7 +26,7 @@ class Cluster:
         voters = ",".join(f"{i}@{n.host}:{n.controller_port}" for i, n in enumerate(self.nodes[:controllers], 1))
         for i, node in enumerate(self.nodes, 1):
             node.in_cluster = True
-            node.disks = [Disk(node.dir / f"disk-{n}", megabytes) for n in range(1, disks + 1)]
+            node.disks = [Disk(node.dir / f"disk-{n}", megabytes, file_system) for n in range(1, disks + 1)]
             if disks:
                 node.data = node.disks[0].path
                 node.properties["log.dirs"] = ",".join(str(disk.path) for disk in node.disks)

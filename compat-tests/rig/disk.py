@@ -79,6 +79,19 @@ class Disk:
                 if e.errno != errno.ENOSPC:
                     raise
 
+    def fill_last_block(self) -> None:
+        """Takes every block that is free now. Unlike `fill`, it keeps what earlier calls took."""
+        with open(os.open(self.root / "ballast", os.O_WRONLY | os.O_CREAT), "wb") as ballast:
+            end, step = os.fstat(ballast.fileno()).st_size, self.image.stat().st_size
+            while step >= 1024:
+                try:
+                    os.posix_fallocate(ballast.fileno(), end, step)
+                    end += step
+                except OSError as e:
+                    if e.errno != errno.ENOSPC:
+                        raise
+                    step = step // 2048 * 1024
+
     def empty(self):
         """Gives back what `fill` took."""
         (self.root / "ballast").unlink(missing_ok=True)

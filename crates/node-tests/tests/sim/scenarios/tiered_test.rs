@@ -495,6 +495,22 @@ fn remote_reads_continue_on_a_full_disk_and_uploads_resume() {
     });
 }
 
+/// An upload needs two records in `__remote_log_metadata`, whose replicas are on the same full disks.
+#[test]
+fn disks_that_are_all_full_drain_into_the_store() {
+    with_tiering(&[], async |rig| {
+        rig.create(&BROKERS, &[EVICT]).await;
+        rig.inject(None, "", Effect::Hang);
+        rig.produce(10).await;
+        for host in rig.hosts.values() {
+            host.disk.set_capacity(Some(host.disk.used()));
+        }
+        rig.heal_store();
+        rig.until_local_start(&BROKERS, 9).await;
+        rig.assert_log(0..10).await;
+    });
+}
+
 /// KIP-405, KIP-1005, KIP-1023: ListOffsets returns the bounds of the tiers, and searches both by timestamp.
 #[test]
 fn list_offsets_covers_both_tiers() {
