@@ -22,9 +22,13 @@ impl Bench {
     fn new(segment_bytes: u32) -> Bench {
         let disk = SimDisk::new();
         disk.set_block_bytes(4096);
+        // A small disk would have a small reserve.
+        disk.open(Path::new("/ballast"), OpenMode::Create).unwrap().allocate(0, 1 << 30).unwrap();
         let (manager, mut log) = log_on(&disk, Arc::new(LogConfig { segment_bytes, ..LogConfig::default() }));
         log.log_dir().enable_reserve();
-        (0..20).for_each(|_| drop(append(&mut log, &batch(LARGE / 10, NOW)).unwrap()));
+        for _ in 0..20 {
+            append(&mut log, &batch(LARGE / 10, NOW)).unwrap();
+        }
         log.sync_now().unwrap();
         manager.tick(NOW + 1000);
         let reserve_bytes = reserve_bytes(&disk);
@@ -40,8 +44,10 @@ impl Bench {
     fn maintain(&mut self) {
         for _ in 0..4 {
             let due = self.manager.tick(NOW + 1000);
-            if self.log.sync_due(NOW) {
-                self.log.sync_now().unwrap();
+            if self.log.sync_due(NOW)
+                && let Some(job) = self.log.sync_job()
+            {
+                self.log.synced(job.run()).unwrap();
             }
             if due.reap.contains(&tp()) {
                 self.log.reap(NOW).unwrap();

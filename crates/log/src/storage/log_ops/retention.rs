@@ -145,6 +145,18 @@ impl<'a> Retention<'a> {
         Ok(count)
     }
 
+    /// True if records below `offset` take disk space, and retention would delete the whole log if all of it were committed.
+    pub(crate) fn is_expired_from_below(&mut self, offset: Offset, now: Ms) -> Result<bool, StorageError> {
+        self.log.ready()?;
+        if self.log.segments().first_base().is_none_or(|base| base >= offset) {
+            return Ok(false);
+        }
+        let infos = self.segment_infos(now);
+        let (infos, offsets) = (self.log.after_read(infos)?, self.log.offsets());
+        Ok(retention::deletable(&infos, self.log.config(), offsets.local_start(), offsets.end(), now)
+            == infos.len())
+    }
+
     /// Why retention keeps the first segment.
     pub(crate) fn retention_holds(
         &mut self,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Manager;
 use crate::storage::checkpoint::{self, Offsets};
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{LogDir, Purpose};
 use crate::storage::fault::StorageError;
 use crate::types::{Ms, TopicPartition};
 
@@ -168,8 +168,10 @@ impl Manager {
         // Whatever a high watermark on the disk shows to be durable, the synced offsets show too.
         dir.checkpoint_synced_offsets()?;
         let path = dir.path().join(checkpoint::HIGH_WATERMARK);
-        let lines = offsets.iter().map(|(tp, &offset)| (tp, offset));
-        dir.watch(checkpoint::write_offsets(&**dir.disk(), &path, lines)).map(|_content| ())
+        let lines = || offsets.iter().map(|(tp, &offset)| (tp, offset));
+        // After a restart, nothing above an outdated high watermark could be deleted.
+        let write = || checkpoint::write_offsets(&**dir.disk(), &path, lines());
+        dir.watch(dir.with_reserve(Purpose::Checkpoint, write)).map(|_content| ())
     }
 }
 
