@@ -314,6 +314,49 @@ async fn a_follower_on_a_full_disk_starts_over_where_the_leader_has_deleted_ever
     cluster.stop().await;
 }
 
+/// Fills the disk of follower 2, and has it reject one more record of leader 1.
+async fn fill_disk_of_follower(cluster: &Cluster) {
+    let (dir, disk) = (cluster.partition(2).log_dir().clone(), &cluster.disks[&2]);
+    dir.enable_reserve();
+    disk.set_capacity(Some(disk.used()));
+    cluster.append(1, &"rejected".repeat(100), &mut ProduceWaitSlot::default()).unwrap();
+    cluster.until("2 to be full", |_| dir.is_full()).await;
+}
+
+/// It never fetches from the new leader, so its high watermark may stay below the leader's log start offset.
+#[tokio::test(start_paused = true)]
+async fn a_full_follower_frees_its_log_when_a_new_leader_has_deleted_exactly_that() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 1);
+    cluster.produce_each(1, 0..5).await;
+    cluster.until_equal().await;
+    fill_disk_of_follower(&cluster).await;
+    cluster.elect(3, &[1, 3]);
+    cluster.until("3 to delete", |cluster| cluster.partition(3).delete_records(5).is_ok()).await;
+    cluster.until("2 to be empty", |cluster| cluster.partition(2).lock().log().size().unwrap() == 0).await;
+    assert_eq!(cluster.partition(2).log_offsets(), (5, 5));
+    cluster.stop().await;
+}
+
+/// The high watermark does not move before a follower has space, and no replica deletes a segment that reaches above it.
+#[tokio::test(start_paused = true)]
+async fn a_full_follower_outside_the_isr_drops_expired_records_above_the_high_watermark() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 2);
+    cluster.produce_each(1, 0..5).await;
+    cluster.until_equal().await;
+    cluster.crash(3, false).await;
+    cluster.append(1, "uncommitted", &mut ProduceWaitSlot::default()).unwrap();
+    cluster.until("2 to have it", |cluster| cluster.partition(2).log_offsets() == (0, 6)).await;
+    fill_disk_of_follower(&cluster).await;
+    cluster.elect(1, &[1]);
+    cluster.until("1 to delete", |cluster| cluster.partition(1).delete_records(5).is_ok()).await;
+    cluster.until("2 to keep the rest", |cluster| cluster.partition(2).log_offsets() == (5, 6)).await;
+
+    let expired = crate::storage::LogConfig { retention_bytes: 0, ..Default::default() };
+    cluster.partition(2).lock().log().set_config(expired.into());
+    cluster.until("2 to start over", |cluster| cluster.partition(2).log_offsets() == (5, 5)).await;
+    cluster.stop().await;
+}
+
 /// Records are deleted up to any offset, and batches are sent whole.
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_records_begins_inside_of_a_batch_as_its_leader_does() {

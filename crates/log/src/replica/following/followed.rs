@@ -280,11 +280,26 @@ impl<'a> FollowerReplica<'a> {
     }
 }
 
-/// True if the log has records, and ends before `log_start`.
-pub(super) fn has_only_records_before(partition: &Partition, log_start: Offset) -> bool {
+/// True if a follower on a full disk frees its segments only by starting over at its leader's `log_start`, and loses nothing by that.
+pub(super) fn should_start_over(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+    log_start: Offset,
+    now: Ms,
+) -> bool {
+    let (high_watermark, me) = (partition.high_watermark(), partition.shared().node_id);
     let mut state = partition.lock();
+    let (is_validated, may_elect) = (state.follower.is_validated_in(epoch), state.may_elect(me));
     let Some(log) = state.log_if_any() else { return false };
-    log.log_end_offset() < log_start && log.size().is_ok_and(|bytes| bytes > 0)
+    let end = log.log_end_offset();
+    if end <= log_start {
+        // A validated log adopts the offset instead, and keeps its producer state.
+        return (end < log_start || !is_validated) && log.size().is_ok_and(|bytes| bytes > 0);
+    }
+    // If every replica is full and has records above the high watermark, none can delete its segment until a follower fetches again.
+    !may_elect
+        && high_watermark <= log_start
+        && log.retention().is_expired_from_below(log_start, now).unwrap_or(false)
 }
 
 /// The largest epoch at or below `epoch` in this log, and its end.

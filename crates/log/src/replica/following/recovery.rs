@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::Key;
 use super::fetcher::{Fetcher, Followed};
-use super::followed::{FollowError, FollowerReplica, has_only_records_before};
+use super::followed::{FollowError, FollowerReplica, should_start_over};
 use super::follower::{Next, Todo};
 use super::leader_endpoint::Asked;
 use crate::replica::partition::Partition;
@@ -176,15 +176,15 @@ impl Fetcher {
         let answers = self.endpoint.bounds(&asked).await.unwrap_or_default();
         for (key, answer) in keys.into_iter().zip(answers) {
             let (Some(followed), Ok((log_start, _))) = (self.followed.get(&key), answer) else { continue };
-            if log_start <= followed.partition.log_offsets().0 {
-                continue;
-            }
-            if has_only_records_before(&followed.partition, log_start) {
-                // The answer to a fetch would have led there.
+            let epoch = followed.following.leader_epoch();
+            if should_start_over(&followed.partition, epoch, log_start, self.fetchers.env.clock.now()) {
                 self.act(key, Todo::StartOver(log_start), None).await;
                 continue;
             }
-            let (partition, epoch) = (Arc::clone(&followed.partition), followed.following.leader_epoch());
+            if log_start <= followed.partition.log_offsets().0 {
+                continue;
+            }
+            let partition = Arc::clone(&followed.partition);
             let taken =
                 self.blocking(move || FollowerReplica::new(&partition, epoch).take_start(log_start)).await;
             if matches!(taken, Err(FollowError::NotFollowing | FollowError::Disk)) {
