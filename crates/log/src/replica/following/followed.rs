@@ -280,26 +280,29 @@ impl<'a> FollowerReplica<'a> {
     }
 }
 
-/// True if a follower on a full disk frees its segments only by starting over at its leader's `log_start`, and loses nothing by that.
-pub(super) fn should_start_over(
+/// Where a follower on a full disk has to start over, if only that frees its segments and it loses no record that anybody may need.
+pub(super) fn start_over_offset(
     partition: &Partition,
     epoch: LeaderEpoch,
-    log_start: Offset,
+    leader_start: Offset,
     now: Ms,
-) -> bool {
+) -> Option<Offset> {
     let (high_watermark, me) = (partition.high_watermark(), partition.shared().node_id);
     let mut state = partition.lock();
     let (is_validated, may_elect) = (state.follower.is_validated_in(epoch), state.may_elect(me));
-    let Some(log) = state.log_if_any() else { return false };
-    let end = log.log_end_offset();
-    if end <= log_start {
-        // A validated log adopts the offset instead, and keeps its producer state.
-        return (end < log_start || !is_validated) && log.size().is_ok_and(|bytes| bytes > 0);
-    }
-    // If every replica is full and has records above the high watermark, none can delete its segment until a follower fetches again.
-    !may_elect
-        && high_watermark <= log_start
-        && log.retention().is_expired_from_below(log_start, now).unwrap_or(false)
+    let log = state.log_if_any()?;
+    let (start, end) = (log.log_start_offset().max(leader_start), log.log_end_offset());
+    let should_start_over = if end <= start {
+        // A validated log adopts the leader's offset instead, and keeps its producer state.
+        (end < leader_start || (end == leader_start && !is_validated))
+            && log.size().is_ok_and(|bytes| bytes > 0)
+    } else {
+        // If every replica is full and has records above the high watermark, none can delete its segment until a follower fetches again.
+        !may_elect
+            && high_watermark <= start
+            && log.retention().is_expired_from_below(start, now).unwrap_or(false)
+    };
+    should_start_over.then_some(start)
 }
 
 /// The largest epoch at or below `epoch` in this log, and its end.

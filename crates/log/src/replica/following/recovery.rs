@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::Key;
 use super::fetcher::{Fetcher, Followed};
-use super::followed::{FollowError, FollowerReplica, should_start_over};
+use super::followed::{FollowError, FollowerReplica, start_over_offset};
 use super::follower::{Next, Todo};
 use super::leader_endpoint::Asked;
 use crate::replica::partition::Partition;
@@ -177,8 +177,10 @@ impl Fetcher {
         for (key, answer) in keys.into_iter().zip(answers) {
             let (Some(followed), Ok((log_start, _))) = (self.followed.get(&key), answer) else { continue };
             let epoch = followed.following.leader_epoch();
-            if should_start_over(&followed.partition, epoch, log_start, self.fetchers.env.clock.now()) {
-                self.act(key, Todo::StartOver(log_start), None).await;
+            if let Some(at) =
+                start_over_offset(&followed.partition, epoch, log_start, self.fetchers.env.clock.now())
+            {
+                self.act(key, Todo::StartOver(at), None).await;
                 continue;
             }
             if log_start <= followed.partition.log_offsets().0 {
