@@ -152,7 +152,7 @@ impl FileNode {
     }
 
     fn set_len(&mut self, len: usize) {
-        self.content.resize(len, 0);
+        resize(&mut self.content, len);
         self.room = self.room.min(len);
         self.pending.push(FileOp::SetLen(len));
         for sectors in [&mut self.lost, &mut self.unwritten] {
@@ -529,7 +529,7 @@ impl FileNode {
         for (op, kept) in pending.iter().zip(&kept) {
             match op {
                 FileOp::SetLen(len) if kept.length => {
-                    now.resize(*len, 0);
+                    resize(&mut now, *len);
                     room = room.min(*len);
                 }
                 FileOp::SetLen(_) => {}
@@ -549,6 +549,15 @@ impl FileNode {
         self.durable_room = self.room;
         self.content = now.clone();
         self.durable = now;
+    }
+}
+
+/// [`Vec::resize`], which takes tens of milliseconds for the reserve of a log directory in an unoptimised build.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    match len.checked_sub(content.len()) {
+        Some(added) if content.is_empty() => *content = vec![0; added],
+        Some(added) => content.extend_from_slice(&vec![0; added]),
+        None => content.truncate(len),
     }
 }
 

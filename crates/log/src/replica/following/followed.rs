@@ -262,11 +262,29 @@ impl<'a> FollowerReplica<'a> {
     }
 }
 
-/// True if the log has records, and ends before `log_start`.
-pub(super) fn has_only_records_before(partition: &Partition, log_start: Offset) -> bool {
+/// Where a follower on a full disk has to start over, if only that frees its segments and it loses no record that may still be needed.
+pub(super) fn start_over_offset(
+    partition: &Partition,
+    epoch: LeaderEpoch,
+    leader_start: Offset,
+    now: Ms,
+) -> Option<Offset> {
+    let (high_watermark, me) = (partition.high_watermark(), partition.shared().node_id);
     let mut state = partition.lock();
-    let Some(log) = state.log_if_any() else { return false };
-    log.log_end_offset() < log_start && log.size().is_ok_and(|bytes| bytes > 0)
+    let (is_validated, may_elect) = (state.is_validated_in(epoch), state.may_elect(me));
+    let log = state.log_if_any()?;
+    let (start, end) = (log.log_start_offset().max(leader_start), log.log_end_offset());
+    let should_start_over = if end <= start {
+        // A validated log adopts the leader's offset instead, and keeps its producer state.
+        (end < leader_start || (end == leader_start && !is_validated))
+            && log.size().is_ok_and(|bytes| bytes > 0)
+    } else {
+        // If every replica is full and has records above the high watermark, none can delete its segment until a follower fetches again.
+        !may_elect
+            && high_watermark <= start
+            && log.retention().is_expired_from_below(start, now).unwrap_or(false)
+    };
+    should_start_over.then_some(start)
 }
 
 /// The largest epoch at or below `epoch` in this log, and its end.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Manager;
 use crate::storage::checkpoint::{self, Offsets};
-use crate::storage::dir::LogDir;
+use crate::storage::dir::{LogDir, Purpose};
 use crate::storage::fault::StorageError;
 use crate::types::{Ms, TopicPartition};
 
@@ -84,12 +84,16 @@ impl Manager {
             if set_back_by > 0 {
                 dir.clock_set_back(set_back_by);
             }
+            // A full disk does not wait for `file.delete.delay.ms`.
+            let removes_until = if dir.is_full() { Ms::MAX } else { now };
             // A deleted log leaves the checkpoint before its directory is removed, or it would count as missing after a crash. On a full
             // disk that succeeds only afterwards.
-            let is_still_named = dir.removes_checkpointed_log(now) && dir.write_recovery_points().is_err();
+            let is_still_named =
+                dir.removes_checkpointed_log(removes_until) && dir.write_recovery_points().is_err();
             let points = points || is_still_named;
             // A failure has taken the directory offline and said so.
-            let _ = dir.remove_doomed(now);
+            let _ = dir.remove_doomed(removes_until);
+            dir.tick_reserve();
             dir.look_for_room();
             self.measure_space(dir, now);
             dir.tick_journal(now);
@@ -164,8 +168,10 @@ impl Manager {
         // Whatever a high watermark on the disk shows to be durable, the synced offsets show too.
         dir.checkpoint_synced_offsets()?;
         let path = dir.path().join(checkpoint::HIGH_WATERMARK);
-        let lines = offsets.iter().map(|(tp, &offset)| (tp, offset));
-        dir.watch(checkpoint::write_offsets(&**dir.disk(), &path, lines)).map(|_content| ())
+        let lines = || offsets.iter().map(|(tp, &offset)| (tp, offset));
+        // After a restart, nothing above an outdated high watermark could be deleted.
+        let write = || checkpoint::write_offsets(&**dir.disk(), &path, lines());
+        dir.watch(dir.with_reserve(Purpose::Checkpoint, write)).map(|_content| ())
     }
 }
 
