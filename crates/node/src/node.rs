@@ -54,7 +54,7 @@ pub use security::check as check_security;
 use crate::api::groups::UnmadeTopics;
 use crate::api::topics::JustFenced;
 use crate::api::transactions::{MarkerSenders, in_process};
-use crate::api::{Broker, LargeRequests, ProducerIdStock, RateLimit};
+use crate::api::{Broker, LargeRequests, ProducerIdStock, RateLimit, Services};
 use crate::client::{ConnectionSettings, Pool, ToBrokers};
 use crate::config::memory::Budget;
 use crate::config::{BrokerConfig, Endpoint, Layers, Setup};
@@ -140,6 +140,8 @@ pub struct Node {
     pub env: Env,
     #[doc(hidden)]
     pub broker: Arc<Broker>,
+    #[doc(hidden)]
+    pub services: Arc<Services>,
     /// The broker's life in the cluster; `None` on a node that is only a controller.
     life: Option<BrokerLife>,
     #[doc(hidden)]
@@ -203,7 +205,8 @@ impl Node {
         let purged = crate::replica::PurgedTopics::collect(&publisher);
         let security::Secured { security, to_brokers, to_controllers, catch_up } =
             Box::pin(security::start(env, setup, &publisher)).await?;
-        let monitoring = Monitoring::start(env, setup, &security).await?;
+        let services = Arc::new(Services::default());
+        let monitoring = Monitoring::start(env, setup, &security, &services).await?;
         #[cfg(feature = "schema-registry")]
         let schema_listener = schema_listener::SchemaListener::bind(env, setup).await?;
         let vital = to_controllers.vital();
@@ -257,7 +260,8 @@ impl Node {
         dynamic_config::follow_replication(env, changes.clone(), &replicas);
         broker.txn_verifier.coordinate_here(in_process(&broker));
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
-        let mut reception = Reception::new(env, &broker, Arc::clone(&security), limits);
+        let mut reception =
+            Reception::new(env, &broker, Arc::clone(&security), Arc::clone(&services), limits);
         if let Some(monitor) = &monitoring.monitor {
             monitor.attach(env, &broker, &to_brokers.net);
             let memory = Arc::clone(reception.request_memory());
@@ -268,7 +272,8 @@ impl Node {
             console.attach(reception.console_backend(&to_brokers));
         }
         #[cfg(feature = "schema-registry")]
-        let registry_address = schema_listener.map(|it| it.start(env, &broker, &monitoring.authenticator));
+        let registry_address =
+            schema_listener.map(|it| it.start(env, &broker, &services, &monitoring.authenticator));
         #[cfg(not(feature = "schema-registry"))]
         let registry_address = None;
         reception.open_vital(to_controller);
@@ -321,9 +326,9 @@ impl Node {
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
             tiering::start(&publisher, &broker, &remote_logs);
-            mirroring::start(env, &publisher, &broker, security.audit.clone());
+            mirroring::start(env, &publisher, &broker, &services, security.audit.clone());
             #[cfg(feature = "schema-registry")]
-            schema_registry::attach(env, &broker, security.authorizer.is_some());
+            schema_registry::attach(env, &broker, &services, security.authorizer.is_some());
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);
@@ -345,6 +350,7 @@ impl Node {
         Ok(Node {
             env: env.clone(),
             broker,
+            services,
             life,
             quorum,
             logs,
@@ -407,7 +413,7 @@ impl Node {
     /// Logs when the cluster becomes unhealthy and when it recovers. Never returns.
     #[doc(hidden)]
     pub async fn log_cluster_health(&self) {
-        crate::monitoring::diagnosis::log_changes(&self.broker).await;
+        crate::monitoring::diagnosis::log_changes(&self.broker, &self.services).await;
     }
 
     async fn dirs_untold(&self) {
@@ -462,7 +468,7 @@ impl Node {
         {
             life.leave(deadline.max(Instant::now() + STOP_SIGNING_OFF)).await;
         }
-        if let Some(mirroring) = self.broker.mirroring() {
+        if let Some(mirroring) = self.services.mirroring() {
             mirroring.stop().await;
         }
         coordinators::stop(&self.broker, &self.remote_logs);

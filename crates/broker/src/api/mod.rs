@@ -31,6 +31,7 @@ pub mod registry;
 pub(crate) mod rejections;
 mod request;
 mod response;
+mod services;
 pub(crate) mod session;
 pub mod share;
 mod signs_of_life;
@@ -57,6 +58,7 @@ pub use large_requests::LargeRequests;
 pub use producer_ids::ProducerIdStock;
 pub use request::{Broker, ConnectionInfo, ListenerInfo, RequestContext};
 pub use response::{Part, Response};
+pub use services::Services;
 pub use signs_of_life::{SignOfLife, connection_ended};
 
 use crate::schema::text;

@@ -3,14 +3,11 @@
 //! The controller hands ids out in blocks, so that a producer that starts rarely waits for the metadata log. Ids of a
 //! block that is not used up when the broker stops are never used.
 
-use std::sync::{Arc, OnceLock};
-
 use tokio::sync::Mutex;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Broker;
 use crate::controller::command::{Command, Reply};
-use crate::mirror::Mirroring;
 use crate::types::{ErrorCode, ProducerId};
 
 /// How long the controller may take, and how long anybody waits for an id.
@@ -20,15 +17,7 @@ const WAIT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct ProducerIdStock {
     block: Mutex<std::ops::Range<ProducerId>>,
-    /// See [`Broker::mirroring`]. It is stored here because a new field of [`Broker`] would break the programs that construct one.
-    pub(super) mirroring: OnceLock<Arc<Mirroring>>,
-    /// See [`Broker::schema_registry`]. It is stored here for the same reason.
-    #[cfg(feature = "schema-registry")]
-    pub(super) schema_registry: OnceLock<Arc<crate::schema_registry::SchemaRegistry>>,
 }
-
-// The stock never uses `mirroring` or `schema_registry`.
-impl std::panic::UnwindSafe for ProducerIdStock {}
 
 impl ProducerIdStock {
     /// An id that nobody has. `COORDINATOR_LOAD_IN_PROGRESS`, which clients repeat, if the controller gives none now.

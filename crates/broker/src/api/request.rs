@@ -18,6 +18,7 @@ use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
 use super::memory_gauge::MemoryGauge;
 use super::producer_ids::ProducerIdStock;
+use super::services::Services;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
 use super::stats::{ConnectionStats, RequestKind};
@@ -34,11 +35,8 @@ use crate::coordinator::share::ShareShard;
 use crate::coordinator::txn::TxnShard;
 use crate::env::{Clock, Tasks};
 use crate::metadata::{FeatureRange, MetadataImage};
-use crate::mirror::Mirroring;
 use crate::quorum::Quorum;
 use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
-#[cfg(feature = "schema-registry")]
-use crate::schema_registry::SchemaRegistry;
 use crate::security::{NodeSecurity, Principal};
 use crate::share_partition::SharePartitions;
 use crate::telemetry::Repeats;
@@ -97,6 +95,8 @@ pub struct ConnectionInfo {
     pub has_share_sessions: AtomicBool,
     /// What the node enforces.
     pub(crate) security: Arc<NodeSecurity>,
+    /// What the node runs on top of its broker.
+    pub(crate) services: Arc<Services>,
     /// `None` unless the listener uses SASL.
     pub(crate) session: Option<Box<Session>>,
     /// Set once the client has authenticated. Re-authentication cannot change it.
@@ -137,20 +137,22 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// A connection that has just come in.
     pub fn new(listener: Arc<ListenerInfo>, peer: SocketAddr) -> ConnectionInfo {
-        ConnectionInfo::secured(listener, peer, Arc::default())
+        ConnectionInfo::secured(listener, peer, Arc::default(), Arc::default())
     }
 
-    /// A new connection whose requests are subject to `security`.
+    /// A new connection whose requests are subject to `security`, and can use `services`.
     #[doc(hidden)]
     pub fn secured(
         listener: Arc<ListenerInfo>,
         peer: SocketAddr,
         security: Arc<NodeSecurity>,
+        services: Arc<Services>,
     ) -> ConnectionInfo {
         let sasl = security.listeners.get(&listener.name).and_then(|listener| listener.sasl.clone());
         ConnectionInfo {
             session: sasl.map(|server| Box::new(Session::new(server))),
             security,
+            services,
             authenticated: OnceLock::new(),
             successor: OnceLock::new(),
             is_console_user: false,
@@ -179,7 +181,8 @@ impl ConnectionInfo {
     /// What takes the connection's place for one request that a broker has passed on: `principal` sent it, from `address`.
     pub(super) fn of_forwarded(&self, principal: Principal, address: IpAddr) -> ConnectionInfo {
         let (listener, security) = (Arc::clone(&self.listener), Arc::clone(&self.security));
-        let mut connection = ConnectionInfo::secured(listener, SocketAddr::new(address, 0), security);
+        let (peer, services) = (SocketAddr::new(address, 0), Arc::clone(&self.services));
+        let mut connection = ConnectionInfo::secured(listener, peer, security, services);
         connection.authenticated = OnceLock::from(principal);
         connection.session = None;
         connection.is_forwarded = true;
@@ -190,6 +193,7 @@ impl ConnectionInfo {
     #[doc(hidden)]
     pub fn of_console_user(
         security: Arc<NodeSecurity>,
+        services: Arc<Services>,
         listener: &str,
         principal: Principal,
         address: IpAddr,
@@ -202,7 +206,7 @@ impl ConnectionInfo {
             principal: Arc::clone(principal.text()),
         };
         let mut connection =
-            ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security);
+            ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security, services);
         connection.authenticated = OnceLock::from(principal);
         connection.session = None;
         connection.is_console_user = true;
@@ -320,32 +324,6 @@ impl Broker {
         self.metadata.load_full()
     }
 
-    /// The mirroring service. A node without the broker role has none.
-    #[doc(hidden)]
-    pub fn mirroring(&self) -> Option<&Arc<Mirroring>> {
-        self.producer_ids.mirroring.get()
-    }
-
-    /// Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
-        self.producer_ids.mirroring.get_or_init(|| mirroring);
-    }
-
-    /// The schema registry. A node without the broker role has none.
-    #[cfg(feature = "schema-registry")]
-    #[doc(hidden)]
-    pub fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
-        self.producer_ids.schema_registry.get()
-    }
-
-    /// Only the first call has an effect.
-    #[cfg(feature = "schema-registry")]
-    #[doc(hidden)]
-    pub fn set_schema_registry(&self, registry: Arc<SchemaRegistry>) {
-        self.producer_ids.schema_registry.get_or_init(|| registry);
-    }
-
     /// A broker that clients can be sent to: this one if it is up, or any other.
     pub fn some_broker(&self, image: &MetadataImage) -> NodeId {
         if image.is_active(self.config.node_id) {
@@ -408,6 +386,10 @@ impl RequestContext {
             cost: 0,
             budget: None,
         }
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        &self.connection.services
     }
 
     /// On whose behalf it is asked.

@@ -12,7 +12,7 @@ use super::connection::{ConnectionSettings, serve_secured};
 use super::handshake::HandshakeLimits;
 use super::limits::{ConnectionLimits, Entrance};
 use crate::api::stats::{ConnectionStats, RequestStats};
-use crate::api::{Broker, ConnectionInfo, ListenerInfo, RateLimit, connection_ended, registry};
+use crate::api::{Broker, ConnectionInfo, ListenerInfo, RateLimit, Services, connection_ended, registry};
 use crate::config::BrokerConfig;
 use crate::env::{Env, Listener};
 use crate::security::NodeSecurity;
@@ -37,6 +37,15 @@ pub struct ListenerSettings {
     pub port: u16,
     /// `socket.send.buffer.bytes`.
     pub send_buffer_bytes: i32,
+}
+
+/// What a node shares with the connections of all its listeners, besides the broker. The default has no security and no services.
+#[derive(Clone, Default)]
+pub struct NodeContext {
+    pub security: Arc<NodeSecurity>,
+    pub services: Arc<Services>,
+    /// `None` on a node without metrics.
+    pub stats: Option<Arc<RequestStats>>,
 }
 
 /// A listener that is bound and does not accept yet, so that a port that is taken is known before anything else starts.
@@ -67,10 +76,10 @@ impl Server {
         settings: Arc<ConnectionSettings>,
         limits: Arc<ConnectionLimits>,
     ) {
-        self.start_secured(env, broker, settings, limits, Arc::default(), None);
+        self.start_secured(env, broker, settings, limits, NodeContext::default());
     }
 
-    /// [`Server::start`] with the node's TLS, SASL, ACLs, quotas and metrics.
+    /// [`Server::start`] with the node's TLS, SASL, ACLs, quotas, services and metrics.
     #[doc(hidden)]
     pub fn start_secured(
         mut self,
@@ -78,9 +87,9 @@ impl Server {
         broker: Arc<Broker>,
         settings: Arc<ConnectionSettings>,
         limits: Arc<ConnectionLimits>,
-        security: Arc<NodeSecurity>,
-        stats: Option<Arc<RequestStats>>,
+        node: NodeContext,
     ) {
+        let NodeContext { security, services, stats } = node;
         let handshakes = HandshakeLimits::new(&broker);
         let (tasks, net) = (env.tasks.clone(), Arc::clone(&env.net));
         let is_for_nodes = is_for_nodes(&broker.config, &self.info);
@@ -162,7 +171,12 @@ impl Server {
                     () = stop.cancelled() => return,
                     admitted = limits.admit(&entrance, peer.ip()) => admitted,
                 };
-                let mut info = ConnectionInfo::secured(Arc::clone(&self.info), peer, Arc::clone(&security));
+                let mut info = ConnectionInfo::secured(
+                    Arc::clone(&self.info),
+                    peer,
+                    Arc::clone(&security),
+                    Arc::clone(&services),
+                );
                 info.stats =
                     stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
                 let info = Arc::new(info);

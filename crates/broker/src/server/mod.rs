@@ -19,5 +19,5 @@ mod timing;
 pub use connection::{ConnectionSettings, serve};
 pub use in_process::connect_in_process;
 pub use limits::{ConnectionLimits, ConnectionPermit, Entrance, Most, Place};
-pub use listener::{ListenerSettings, Server};
+pub use listener::{ListenerSettings, NodeContext, Server};
 pub use memory::RequestMemory;

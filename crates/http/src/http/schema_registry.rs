@@ -22,7 +22,7 @@ use super::login_methods::{LoginMethods, requires_login};
 use super::registry_body::{self, SMALL_BODY_BYTES};
 use super::shared_bytes::{Owner, SharedBytes};
 use super::unsent::Unsent;
-use crate::api::Broker;
+use crate::api::{Broker, Services};
 use crate::config::schema_registry::{LISTENER_NAME, RegistryListenerSettings};
 use crate::schema_registry::rest::{self, Caller, RestResponse};
 use crate::schema_registry::state::RegistryError;
@@ -48,6 +48,7 @@ const NO_METHOD: &str = "This cluster is secured, but the registry cannot authen
 
 struct RegistryServer {
     broker: Arc<Broker>,
+    services: Arc<Services>,
     authenticator: Arc<Authenticator>,
     settings: RegistryListenerSettings,
     request_bytes: Arc<SharedBytes>,
@@ -57,11 +58,13 @@ struct RegistryServer {
 /// The registry shares the login limits of `authenticator`.
 pub fn registry_service(
     broker: &Arc<Broker>,
+    services: &Arc<Services>,
     authenticator: &Authenticator,
     settings: RegistryListenerSettings,
 ) -> HttpService {
     let server = Arc::new(RegistryServer {
         broker: Arc::clone(broker),
+        services: Arc::clone(services),
         authenticator: authenticator.for_listener(LISTENER_NAME),
         settings,
         request_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
@@ -112,8 +115,10 @@ impl RegistryServer {
     ) -> Result<RestResponse, RegistryError> {
         self.check_web_page(head)?;
         // Until the registry exists, the broker may not know the current users and ACLs.
-        let registry =
-            self.broker.schema_registry().ok_or_else(|| RegistryError::new(503, "The broker is starting"))?;
+        let registry = self
+            .services
+            .schema_registry()
+            .ok_or_else(|| RegistryError::new(503, "The broker is starting"))?;
         let caller = Caller {
             principal: self.authenticate(client, &head.headers).await?,
             security: Arc::clone(&self.authenticator.security),

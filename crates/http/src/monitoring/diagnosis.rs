@@ -13,8 +13,8 @@ use crate::admin::health::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
     QuorumProblem, ReportQuery, VOTER_LAG_MAX_MS,
 };
-use crate::api::Broker;
 use crate::api::cluster::{controller_report, node_report};
+use crate::api::{Broker, Services};
 use crate::config::endpoint::SecurityProtocol;
 use crate::types::{NodeId, Offset};
 
@@ -107,7 +107,11 @@ async fn check_quorum(broker: &Broker) -> (ControllerState, Conditions) {
 
 async fn check_broker(broker: &Broker, monitor: &Monitor, id: NodeId) -> (NodeId, BrokerEvidence) {
     if id == broker.config.node_id {
-        return (id, Ok(node_report::conditions(broker, &monitor.security, &monitor.requests).await));
+        return (
+            id,
+            Ok(node_report::conditions(broker, &monitor.services, &monitor.security, &monitor.requests)
+                .await),
+        );
     }
     if !broker.config.is_broker && !is_plaintext(broker, id) {
         let why = "this node is only a controller, and has no credentials for it";
@@ -151,7 +155,7 @@ fn no_controller(broker: &Broker) -> ControllerState {
 
 /// What this node knows without a request or a scan of its logs. `healthy_at` is the metadata offset at which an earlier call found no
 /// problem in the metadata, so that an idle node does not scan all partitions of the cluster again.
-async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evidence {
+async fn local_evidence(broker: &Broker, services: &Services, healthy_at: &mut Option<Offset>) -> Evidence {
     let (offset, mut metadata) = (broker.image().offset(), MetadataProblems::default());
     if *healthy_at != Some(offset) {
         metadata = node_report::metadata_problems(broker).await.unwrap_or_default();
@@ -163,7 +167,7 @@ async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evi
     };
     let mut conditions = Conditions::default();
     broker.replicas.add_known_conditions(&mut conditions);
-    if let Some(report) = node_report::mirror_report(broker).await {
+    if let Some(report) = node_report::mirror_report(services).await {
         crate::admin::health::add_mirrors(&mut conditions, report, broker.clock.now());
     }
     Evidence {
@@ -175,12 +179,12 @@ async fn local_evidence(broker: &Broker, healthy_at: &mut Option<Offset>) -> Evi
 }
 
 /// Logs problems of the cluster that last for two checks, repeats them every minute, and logs their end. Never returns.
-pub async fn log_changes(broker: &Broker) {
+pub async fn log_changes(broker: &Broker, services: &Services) {
     let (mut was_unhealthy, mut logged) = (false, None::<(Vec<Code>, Instant)>);
     let mut healthy_at = None;
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let diagnosis = Diagnosis::of(local_evidence(broker, &mut healthy_at).await);
+        let diagnosis = Diagnosis::of(local_evidence(broker, services, &mut healthy_at).await);
         let codes = diagnosis.codes(Severity::Problem);
         let is_unhealthy = !codes.is_empty();
         let is_due =

@@ -27,9 +27,9 @@ use self::lag::Lag;
 use self::snapshot::Snapshot;
 use self::transactions::TransactionsReport;
 use self::window::Window;
-use crate::api::Broker;
 use crate::api::cluster::node_report;
 use crate::api::stats::{RequestMemoryUsage, RequestStats};
+use crate::api::{Broker, Services};
 use crate::env::{Env, Net};
 use crate::security::NodeSecurity;
 
@@ -46,6 +46,7 @@ pub enum NodeState {
 /// The source of a node's metrics and health.
 pub struct Monitor {
     pub(crate) security: Arc<NodeSecurity>,
+    pub(crate) services: Arc<Services>,
     pub requests: Arc<RequestStats>,
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
@@ -63,9 +64,10 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(env: &Env, security: Arc<NodeSecurity>) -> Arc<Monitor> {
+    pub fn new(env: &Env, security: Arc<NodeSecurity>, services: Arc<Services>) -> Arc<Monitor> {
         Arc::new(Monitor {
             security,
+            services,
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
@@ -115,7 +117,7 @@ impl Monitor {
     /// Returns all series in Prometheus's text format, or `None` while the node is starting or stopping.
     pub(crate) async fn scrape(self: &Arc<Self>, encoding: Encoding) -> Option<Vec<u8>> {
         let (monitor, broker) = (Arc::clone(self), Arc::clone(self.broker.get()?));
-        let mirrors = node_report::mirror_report(&broker).await.unwrap_or_default();
+        let mirrors = node_report::mirror_report(&self.services).await.unwrap_or_default();
         // The thread keeps the turn, because it goes on if the client disconnects.
         let turn = Arc::clone(&self.scraping).lock_owned().await;
         let load = crate::env::process::RuntimeLoad::measure();

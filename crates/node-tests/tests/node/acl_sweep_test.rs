@@ -97,7 +97,12 @@ fn listener(is_controller: bool, user: &str) -> ListenerInfo {
 async fn send(node: &Node, user: &str, is_controller: bool, frame: Bytes) -> Result<Vec<u8>, String> {
     let (listener, security) =
         (Arc::new(listener(is_controller, user)), Arc::clone(&node.reception.security));
-    let connection = Arc::new(ConnectionInfo::secured(listener, ([127, 0, 0, 1], 1).into(), security));
+    let connection = Arc::new(ConnectionInfo::secured(
+        listener,
+        ([127, 0, 0, 1], 1).into(),
+        security,
+        Arc::clone(&node.services),
+    ));
     let response = match registry::begin(&node.broker, &connection, frame) {
         Answer::Ready(response) => response,
         Answer::Later { answer, .. } => {

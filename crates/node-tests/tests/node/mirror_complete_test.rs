@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     fn partition_error(&self, topic: &str) -> Option<String> {
-        let report = self.nodes[0].broker.mirroring()?.report(&MirrorQuery::default());
+        let report = self.nodes[0].services.mirroring()?.report(&MirrorQuery::default());
         report.topics.into_iter().find(|it| it.name == topic)?.partitions.pop()?.error
     }
 

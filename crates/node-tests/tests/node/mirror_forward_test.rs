@@ -156,8 +156,10 @@ impl Rig {
         let broker = &machine.node().unwrap().broker;
         soon("the topic has a leader", || broker.replicas.partition("m", 0).is_ok_and(|it| it.is_leader()))
             .await;
-        let (partition, forwarder) =
-            (broker.replicas.partition("m", 0).unwrap(), Arc::clone(broker.mirroring().unwrap().forwarder()));
+        let (partition, forwarder) = (
+            broker.replicas.partition("m", 0).unwrap(),
+            Arc::clone(machine.node().unwrap().services.mirroring().unwrap().forwarder()),
+        );
         let producer =
             Client::connect(&machine.net, PORT).await.unwrap().with_patience(Duration::from_secs(60));
         let mut rig = Rig { admin, producer, partition, forwarder, forwarded, cluster_id };

@@ -156,7 +156,13 @@ fn a_full_forwarding_queue_leaves_other_mirrors_their_memory() {
         until("b has a leader", &|| broker.replicas.partition("b", 0).is_ok_and(|it| it.is_leader())).await;
         let permits = ["a", "b", "a"].map(|topic| {
             let partition = broker.replicas.partition(topic, 0).unwrap();
-            broker.mirroring().unwrap().forwarder().memory(&partition).try_acquire_many_owned(64 << 20)
+            target.nodes[0]
+                .services
+                .mirroring()
+                .unwrap()
+                .forwarder()
+                .memory(&partition)
+                .try_acquire_many_owned(64 << 20)
         });
         assert_eq!(permits.map(|it| it.is_ok()), [true, true, false]);
     });

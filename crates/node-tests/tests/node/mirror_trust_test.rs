@@ -53,7 +53,7 @@ fn a_new_connection_finds_the_source_without_its_bootstrap_server() {
         target.hosts[0].cut(&source.hosts[0]);
         let options = MirrorOptions::default();
         let check = SourceCheck { mirror: "dr".to_owned(), source: None, options, for_forwarding: false };
-        let checked = Box::pin(target.nodes[0].broker.mirroring().unwrap().check_source(check)).await;
+        let checked = Box::pin(target.nodes[0].services.mirroring().unwrap().check_source(check)).await;
         assert!(checked.unwrap().topics.contains_key("a"));
     });
 }

@@ -155,7 +155,7 @@ impl Cluster {
             options,
             for_forwarding: true,
         };
-        Box::pin(self.nodes[0].broker.mirroring().unwrap().check_source(check)).await
+        Box::pin(self.nodes[0].services.mirroring().unwrap().check_source(check)).await
     }
 
     async fn reaches(&self, topic: &str, state: TopicState) -> Duration {
@@ -181,7 +181,8 @@ impl Cluster {
     }
 
     fn status(&self) -> SyncStatus {
-        let sync = |node: &Node| node.broker.mirroring()?.report(&MirrorQuery::default()).mirrors.pop()?.sync;
+        let sync =
+            |node: &Node| node.services.mirroring()?.report(&MirrorQuery::default()).mirrors.pop()?.sync;
         self.nodes.iter().find_map(sync).unwrap()
     }
 }

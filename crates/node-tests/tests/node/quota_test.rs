@@ -308,7 +308,8 @@ async fn over_request_quota(
         principal: "User:ANONYMOUS".into(),
     };
     let security = Arc::new(NodeSecurity { quotas, ..NodeSecurity::default() });
-    let mut connection = ConnectionInfo::secured(Arc::new(listener), ([127, 0, 0, 1], 1).into(), security);
+    let mut connection =
+        ConnectionInfo::secured(Arc::new(listener), ([127, 0, 0, 1], 1).into(), security, Arc::default());
     let stats = Arc::new(RequestStats::new(crate::types::Rng::new(1)));
     connection.stats = Some(Arc::new(ConnectionStats::new(&stats, &connection.listener.name)));
     Arc::new(connection)

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::NodeError;
-use crate::api::{Broker, ListenerInfo};
+use crate::api::{Broker, ListenerInfo, Services};
 use crate::config::memory::{Budget, MemoryBudgets};
 use crate::config::{BrokerConfig, Endpoint};
 use crate::env::{Env, Signal};
 use crate::metadata::MetadataImage;
 use crate::quorum::PROPOSAL_BYTES_MAX;
 use crate::security::NodeSecurity;
-use crate::server::{ConnectionLimits, ConnectionSettings, ListenerSettings, RequestMemory, Server};
+use crate::server::{
+    ConnectionLimits, ConnectionSettings, ListenerSettings, NodeContext, RequestMemory, Server,
+};
 use crate::types::NodeId;
 
 /// Listeners that are bound and take nothing in yet.
@@ -101,6 +103,7 @@ pub struct Reception {
     env: Env,
     broker: Arc<Broker>,
     pub security: Arc<NodeSecurity>,
+    services: Arc<Services>,
     /// `None` on a node without metrics.
     pub(super) stats: Option<Arc<crate::api::stats::RequestStats>>,
     settings: ConnectionSettings,
@@ -115,6 +118,7 @@ impl Reception {
         env: &Env,
         broker: &Arc<Broker>,
         security: Arc<NodeSecurity>,
+        services: Arc<Services>,
         [limits, vital_limits]: [Arc<ConnectionLimits>; 2],
     ) -> Reception {
         let (config, budgets) = (&broker.config, broker.layers.load().memory_budgets());
@@ -130,6 +134,7 @@ impl Reception {
             env: env.clone(),
             broker: Arc::clone(broker),
             security,
+            services,
             stats: None,
             settings,
             limits,
@@ -169,14 +174,12 @@ impl Reception {
         for server in servers {
             let (broker, limits) = (Arc::clone(&self.broker), Arc::clone(limits));
             let settings = Arc::new(ConnectionSettings { tasks: env.tasks.clone(), ..settings.clone() });
-            server.start_secured(
-                env,
-                broker,
-                settings,
-                limits,
-                Arc::clone(&self.security),
-                self.stats.clone(),
-            );
+            let node = NodeContext {
+                security: Arc::clone(&self.security),
+                services: Arc::clone(&self.services),
+                stats: self.stats.clone(),
+            };
+            server.start_secured(env, broker, settings, limits, node);
         }
     }
 

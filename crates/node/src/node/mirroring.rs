@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::groups::mirror_groups::MirrorGroups;
-use crate::api::{Api as _, Broker, ConnectionInfo, ListenerInfo, RequestContext};
+use crate::api::{Api as _, Broker, ConnectionInfo, ListenerInfo, RequestContext, Services};
 use crate::env::Env;
 use crate::mirror::{LocalCluster, Mirroring};
 use crate::quorum::Publisher;
@@ -15,7 +15,13 @@ use crate::security::audit::AuditLog;
 use crate::types::ErrorCode;
 
 /// Subscribes after the replicas and the coordinators. `env` must not log in to the brokers of this cluster.
-pub(super) fn start(env: &Env, publisher: &Publisher, broker: &Arc<Broker>, audit: AuditLog) {
+pub(super) fn start(
+    env: &Env,
+    publisher: &Publisher,
+    broker: &Arc<Broker>,
+    services: &Services,
+    audit: AuditLog,
+) {
     let owner = Arc::downgrade(broker);
     let cluster = LocalCluster {
         id: Arc::clone(&broker.cluster_id),
@@ -27,7 +33,7 @@ pub(super) fn start(env: &Env, publisher: &Publisher, broker: &Arc<Broker>, audi
         serve_groups: Box::new(move |request| Box::pin(serve_groups(Weak::clone(&owner), request))),
     };
     let mirroring = Mirroring::new(env, Arc::clone(&broker.replicas), cluster);
-    broker.set_mirroring(Arc::clone(&mirroring));
+    services.set_mirroring(Arc::clone(&mirroring));
     publisher.subscribe(Box::new(move |_, image| mirroring.apply(image)));
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::NodeError;
+use crate::api::Services;
 use crate::config::http::{HttpEndpoint, HttpSettings};
 use crate::config::schema_registry::{self, RegistryListenerSettings};
 use crate::config::{SecurityProtocol, Setup};
@@ -27,6 +28,7 @@ impl Monitoring {
         env: &Env,
         setup: &Setup,
         security: &Arc<NodeSecurity>,
+        services: &Arc<Services>,
     ) -> Result<Monitoring, NodeError> {
         let authenticator = Authenticator::new(setup, Arc::clone(security), env.seeds.clone());
         let Some(settings) = settings(setup)? else {
@@ -39,7 +41,7 @@ impl Monitoring {
             settings.endpoint.scheme(),
             listener.address
         );
-        let monitor = Monitor::new(env, Arc::clone(security));
+        let monitor = Monitor::new(env, Arc::clone(security), Arc::clone(services));
         let console = Console::new(env, &setup.config, &settings, listener.address, &monitor, &authenticator);
         listener.start(env, monitoring_service(&authenticator, &monitor, console.clone()), proxies);
         Ok(Monitoring { monitor: Some(monitor), console, authenticator })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{NodeError, monitoring};
-use crate::api::Broker;
+use crate::api::{Broker, Services};
 use crate::config::Setup;
 use crate::config::schema_registry::RegistryListenerSettings;
 use crate::env::Env;
@@ -24,11 +24,17 @@ impl SchemaListener {
     }
 
     /// Serves requests until the node's tasks end. Returns the address to print.
-    pub(super) fn start(self, env: &Env, broker: &Arc<Broker>, authenticator: &Authenticator) -> String {
+    pub(super) fn start(
+        self,
+        env: &Env,
+        broker: &Arc<Broker>,
+        services: &Arc<Services>,
+        authenticator: &Authenticator,
+    ) -> String {
         let SchemaListener { settings, listener, proxies } = self;
         let address = settings.endpoint.url(&broker.config, listener.address)
             + &monitoring::fallback_note(&settings.endpoint, &listener);
-        listener.start(env, registry_service(broker, authenticator, settings), proxies);
+        listener.start(env, registry_service(broker, services, authenticator, settings), proxies);
         address
     }
 }

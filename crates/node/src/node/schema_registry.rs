@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::api::Broker;
+use crate::api::{Broker, Services};
 use crate::config::memory::Budget;
 use crate::config::schema_registry::has_listener;
 use crate::env::Env;
 use crate::schema_registry::{RegistryCluster, SchemaRegistry};
 
-pub(super) fn attach(env: &Env, broker: &Broker, has_authorizer: bool) {
+pub(super) fn attach(env: &Env, broker: &Broker, services: &Services, has_authorizer: bool) {
     let cluster = RegistryCluster {
         config: Arc::clone(&broker.config),
         cluster_id: Arc::clone(&broker.cluster_id),
@@ -21,5 +21,5 @@ pub(super) fn attach(env: &Env, broker: &Broker, has_authorizer: bool) {
         replicas: Arc::clone(&broker.replicas),
         groups: Arc::clone(&broker.groups),
     };
-    broker.set_schema_registry(SchemaRegistry::new(env, cluster));
+    services.set_schema_registry(SchemaRegistry::new(env, cluster));
 }

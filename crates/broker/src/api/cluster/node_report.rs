@@ -9,7 +9,7 @@ use super::{client_defaults, controller_report, hanging_transactions, health_tri
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
 use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::stats::RequestStats;
-use crate::api::{Broker, RequestContext};
+use crate::api::{Broker, RequestContext, Services};
 use crate::config::Layers;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::schema::mirror::BrokerMirrorReport;
@@ -32,7 +32,7 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         ReportQuery::Conditions => {
             let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
             let stats = cx.connection.stats.as_ref().map(|it| &*it.node);
-            report.conditions = conditions_for(broker, cx.security(), stats, user).await
+            report.conditions = conditions_for(broker, cx.services(), cx.security(), stats, user).await
         }
         ReportQuery::TrialPlan => report.plan = Some(health_trial::plan(cx)),
         ReportQuery::ShareCoordinator => report.failures = health_trial::ask_share_coordinator(broker).await,
@@ -54,20 +54,26 @@ pub fn has_controller(broker: &Broker) -> bool {
 }
 
 /// Takes at most 4 s.
-pub async fn conditions(broker: &Broker, security: &NodeSecurity, stats: &RequestStats) -> Conditions {
-    conditions_for(broker, security, Some(stats), None).await
+pub async fn conditions(
+    broker: &Broker,
+    services: &Services,
+    security: &NodeSecurity,
+    stats: &RequestStats,
+) -> Conditions {
+    conditions_for(broker, services, security, Some(stats), None).await
 }
 
 /// With a `user`, the problems of mirrors name no group that the user may not describe.
 async fn conditions_for(
     broker: &Broker,
+    services: &Services,
     security: &NodeSecurity,
     stats: Option<&RequestStats>,
     user: Option<&RequestContext>,
 ) -> Conditions {
     let ((mut conditions, mut idle), mirrors, peers) = join3(
         broker.replicas.check_conditions(broker.image()),
-        mirror_report(broker),
+        mirror_report(services),
         Box::pin(peer_access::check(broker)),
     )
     .await;
@@ -84,7 +90,7 @@ async fn conditions_for(
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
     #[cfg(feature = "schema-registry")]
-    if let Some(registry) = broker.schema_registry() {
+    if let Some(registry) = services.schema_registry() {
         let status = registry.status();
         if status.skipped_records > 0 {
             conditions
@@ -135,8 +141,8 @@ fn add_certificates(conditions: &mut Conditions, security: &NodeSecurity, now: M
 }
 
 /// Returns `None` if a disk hangs.
-pub async fn mirror_report(broker: &Broker) -> Option<BrokerMirrorReport> {
-    match broker.mirroring() {
+pub async fn mirror_report(services: &Services) -> Option<BrokerMirrorReport> {
+    match services.mirroring() {
         Some(mirroring) => mirroring.report_in_time().await,
         None => Some(BrokerMirrorReport::default()),
     }

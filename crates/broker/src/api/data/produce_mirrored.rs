@@ -24,7 +24,7 @@ type Position = (usize, usize);
 /// The forwarder, if batches for `partition` must pass through it.
 #[inline]
 pub(super) fn forwarder_of<'a>(cx: &'a RequestContext, partition: &Partition) -> Option<&'a Arc<Forwarder>> {
-    Some(cx.broker.mirroring()?.forwarder()).filter(|forwarder| forwarder.handles(partition))
+    Some(cx.services().mirroring()?.forwarder()).filter(|forwarder| forwarder.handles(partition))
 }
 
 pub(super) struct MirroredProduce {

@@ -34,7 +34,7 @@ pub(super) fn validate(
     records: Option<&Bytes>,
     now: Ms,
 ) -> Result<Validated, PendingValidation> {
-    let Some(registry) = cx.broker.schema_registry() else {
+    let Some(registry) = cx.services().schema_registry() else {
         return Ok(Err(ErrorCode::NotLeaderOrFollower.into()));
     };
     let (bytes, mut work) = (records.map_or(&[][..], |it| it), 0);

@@ -8,7 +8,7 @@ use crate::security::acl::{Operation, Resource};
 pub(super) fn on_join(cx: &RequestContext, group: &str, protocol_type: &str) {
     if protocol_type == OUTSIDE_PROTOCOL_TYPE
         && cx.has_authorizer()
-        && let Some(registry) = cx.broker.schema_registry()
+        && let Some(registry) = cx.services().schema_registry()
     {
         let groups = &registry.trusted_groups;
         if may_stop_writes(cx) { groups.trust(group) } else { groups.distrust(group) }
@@ -18,7 +18,7 @@ pub(super) fn on_join(cx: &RequestContext, group: &str, protocol_type: &str) {
 /// Call it after a heartbeat of a known member. A heartbeat has no protocol type.
 pub(super) fn on_heartbeat(cx: &RequestContext, group: &str) {
     if cx.has_authorizer()
-        && let Some(registry) = cx.broker.schema_registry()
+        && let Some(registry) = cx.services().schema_registry()
         && may_stop_writes(cx)
     {
         registry.trusted_groups.trust(group);

@@ -38,7 +38,8 @@ fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCo
     let is_known = config.broker_listeners.iter().any(|it| it.listener == request.listener);
     let listener = if is_known { request.listener.as_str() } else { &own.listener.name };
     let principal = Principal::new(request.principal.as_str());
-    let mut user = ConnectionInfo::of_console_user(Arc::clone(&own.security), listener, principal, address);
+    let (security, services) = (Arc::clone(&own.security), Arc::clone(&own.services));
+    let mut user = ConnectionInfo::of_console_user(security, services, listener, principal, address);
     user.session = own.session.as_ref().map(|session| Box::new(session.inherited()));
     user.stats.clone_from(&own.stats);
     own.successor.set(Arc::new(user)).map_err(|_| ErrorCode::InvalidRequest)?;

@@ -35,7 +35,7 @@ async fn run(cx: &RequestContext, request: &CheckMirrorSourceRequest) -> Result<
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
         cx.audit_changes([format!("check source {}", source.bootstrap_servers)]);
     }
-    let mirroring = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+    let mirroring = cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
     let wait = wait_of(request.timeout_ms);
     let checked = tokio::time::timeout(wait, Box::pin(mirroring.check_source(check))).await;
     let timed_out = |_| Err(format!("The source did not respond within {} ms.", wait.as_millis()));

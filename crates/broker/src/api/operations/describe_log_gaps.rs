@@ -65,7 +65,7 @@ async fn run(cx: &RequestContext, request: &DescribeLogGapsRequest) -> Result<Ve
     if distinct.len() < queries.len() {
         return Err(invalid_request("The request names a partition twice.".to_owned()));
     }
-    let turns = &cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?.relay.scans;
+    let turns = &cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?.relay.scans;
     let (mut results, mut by_dir) = (Vec::new(), BTreeMap::<usize, Vec<Job>>::new());
     for (at, query) in queries.into_iter().enumerate() {
         let unscanned = Scanner::new(query.offsets.start).result;

@@ -37,7 +37,7 @@ async fn describe(
     }
     let query = large_json::parse(cx, request.json.len(), move || request.body::<MirrorQuery>());
     let query = query.await.map_err(invalid_request)?;
-    let mirroring = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+    let mirroring = cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
     let locked = || ApiError::new(ErrorCode::RequestTimedOut, "A partition is waiting for its disk.");
     let mut report = mirroring.query_in_time(query).await.ok_or_else(locked)?;
     if !is_node {

@@ -52,7 +52,7 @@ async fn run(cx: &RequestContext, request: &ReadMirrorSourceRequest) -> Result<B
     let call = Call { cx, request, mirror: &mirror };
     match request.api_key {
         ApiVersionsRequest::KEY => {
-            let mirroring = cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+            let mirroring = cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
             let versions = mirroring.relay.versions(&mirror, call.target()).await.map_err(source_error)?;
             encode(&versions, request.api_version)
         }
@@ -113,7 +113,7 @@ impl Call<'_> {
                 ));
             }
         }
-        let mirroring = self.cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+        let mirroring = self.cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
         Ok(FetchRequest::default()
             .with_max_wait_ms(fetch.max_wait_ms.min(FETCH_WAIT_MS_MAX))
             .with_min_bytes(fetch.min_bytes)
@@ -126,7 +126,7 @@ impl Call<'_> {
     where
         R::Response: Send,
     {
-        let mirroring = self.cx.broker.mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
+        let mirroring = self.cx.services().mirroring().ok_or(ErrorCode::BrokerNotAvailable)?;
         let version = self.request.api_version;
         let response = mirroring.relay.call(self.mirror, self.target(), version, &request).await;
         encode(&response.map_err(source_error)?, version)

@@ -27,7 +27,7 @@ impl Api for SchemaRegistryCall {
 
     async fn handle(cx: &RequestContext, request: SchemaRegistryCallRequest) -> SchemaRegistryCallResponse {
         #[cfg(feature = "schema-registry")]
-        if let Some(registry) = cx.broker.schema_registry() {
+        if let Some(registry) = cx.services().schema_registry() {
             let caller = rest::Caller {
                 security: cx.connection.security.clone(),
                 principal: cx.principal().clone(),
@@ -59,7 +59,7 @@ impl Api for SchemaLog {
 
     async fn handle(cx: &RequestContext, request: SchemaLogRequest) -> SchemaLogResponse {
         #[cfg(feature = "schema-registry")]
-        if let Some(registry) = cx.broker.schema_registry() {
+        if let Some(registry) = cx.services().schema_registry() {
             return registry.serve_peer(&request).await;
         }
         SchemaLogResponse { error_code: NO_REGISTRY.code(), ..Default::default() }

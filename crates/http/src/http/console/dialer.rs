@@ -135,8 +135,14 @@ impl UserDialer {
 
     fn connect_here(&self, listener: &str) -> Connection {
         let (security, user) = (Arc::clone(&self.monitor.security), &self.user);
-        let mut info =
-            ConnectionInfo::of_console_user(security, listener, user.principal.clone(), user.address);
+        let services = Arc::clone(&self.monitor.services);
+        let mut info = ConnectionInfo::of_console_user(
+            security,
+            services,
+            listener,
+            user.principal.clone(),
+            user.address,
+        );
         info.stats = Some(Arc::new(ConnectionStats::new(&self.monitor.requests, &LISTENER_NAME.into())));
         self.connection(connect_in_process(&self.backend.broker, &self.backend.connections, info))
     }

@@ -16,7 +16,7 @@ const RESULTS: [(&str, Traffic); 3] = [
 
 pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     write_validation(snapshot, out)?;
-    let Some(registry) = snapshot.broker.schema_registry() else { return Ok(()) };
+    let Some(registry) = snapshot.monitor.services.schema_registry() else { return Ok(()) };
     let (status, state) = (registry.status(), registry.snapshot());
     if !status.is_started {
         return Ok(());
