@@ -3,11 +3,12 @@
 //! Addresses are reused and name records lag, so a name can lead to another node. That node would respond to most requests, and the
 //! connection would outlive the stale record. The check is ApiVersions v5 (KIP-1242), which every release serves on every listener.
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{CallError, Connection};
+use super::{CallError, Connection, MembershipProof};
 use crate::config::property::one_line;
-use crate::schema::api::ApiVersionsRequest;
+use crate::schema::messages::node_api_versions::NodeApiVersionsRequest;
 use crate::schema::text;
 use crate::telemetry::Repeats;
 use crate::types::{ErrorCode, NodeId};
@@ -23,6 +24,8 @@ pub struct ExpectedNode<'a> {
     pub node_id: Option<NodeId>,
     pub host: &'a str,
     pub port: u16,
+    /// Sent with the check, if the node is a broker.
+    pub proof: Option<MembershipProof>,
 }
 
 /// How the node that responded differs from the expected one.
@@ -90,11 +93,12 @@ impl ExpectedNode<'_> {
         node_id: NodeId,
         deadline: Instant,
     ) -> Result<bool, CallError> {
-        let request = ApiVersionsRequest {
+        let request = NodeApiVersionsRequest {
             client_software_name: text("ottla-node"),
             client_software_version: text(env!("CARGO_PKG_VERSION")),
             cluster_id: Some(text(self.cluster_id)),
             node_id,
+            membership_proof: self.proof.map(|it| Bytes::copy_from_slice(it.as_bytes())).unwrap_or_default(),
         };
         match ErrorCode::from_answer(connection.call(VERSION, &request, deadline).await?.error_code) {
             ErrorCode::None => Ok(true),

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -14,10 +15,12 @@ use super::CallError;
 use super::backoff::Backoff;
 use super::conn::{Connection, ConnectionSettings};
 use super::identity::{ExpectedNode, Mismatch};
+use super::membership::MembershipProof;
 use super::path::{self, CONNECT_MAX, CheckBudget};
 use super::probe::is_refused;
 use crate::env::net::{BoxFuture, SecuredConn};
 use crate::env::{Env, Net, Tasks};
+use crate::metadata::MetadataImage;
 use crate::telemetry::Repeats;
 use crate::types::{NodeId, Rng};
 
@@ -64,6 +67,8 @@ struct Shared {
     rng: Mutex<Rng>,
     /// Without it, connections are not checked.
     cluster_id: Option<Arc<str>>,
+    /// See [`Pool::prove_membership`].
+    membership: OnceLock<(Arc<ArcSwap<MetadataImage>>, Arc<str>)>,
     warnings: Arc<Repeats>,
     path_checks: Arc<CheckBudget>,
     slots: Mutex<BTreeMap<(Peer, Check), Arc<Slot>>>,
@@ -122,12 +127,18 @@ impl Pool {
             settings,
             rng: Mutex::new(env.seeds.rng()),
             cluster_id,
+            membership: OnceLock::new(),
             warnings: Arc::default(),
             path_checks: Arc::default(),
             slots: Mutex::default(),
             totals: Arc::default(),
         };
         Pool { shared: Arc::new(shared) }
+    }
+
+    /// Has every new connection to a broker present the [`MembershipProof`] for `listener`. Only the first call has an effect.
+    pub(super) fn prove_membership(&self, image: &Arc<ArcSwap<MetadataImage>>, listener: &Arc<str>) {
+        self.shared.membership.get_or_init(|| (Arc::clone(image), Arc::clone(listener)));
     }
 
     #[doc(hidden)]
@@ -198,8 +209,13 @@ impl Pool {
         let connection = self.checked_connection(peer, Check::InRequests, deadline).await?;
         let response = self.call_on(&connection, peer, version, request, deadline).await?;
         if let (Some(mismatch), Some(cluster_id)) = (mismatch(&response), &self.shared.cluster_id) {
-            let expected =
-                ExpectedNode { cluster_id, node_id: Some(node), host: &peer.host, port: peer.port };
+            let expected = ExpectedNode {
+                cluster_id,
+                node_id: Some(node),
+                host: &peer.host,
+                port: peer.port,
+                proof: None,
+            };
             expected.reject(&connection, mismatch, &self.shared.warnings);
         }
         Ok(response)
@@ -368,6 +384,7 @@ impl Pool {
         let (net, tasks, settings) = (Arc::clone(&shared.net), shared.tasks.clone(), shared.settings.clone());
         let (cluster_id, warnings) = (shared.cluster_id.clone(), Arc::clone(&shared.warnings));
         let (host, port, path_checks) = (Arc::clone(&peer.host), peer.port, Arc::clone(&shared.path_checks));
+        let membership = shared.membership.get().cloned();
         Box::pin(async move {
             let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
             let (conn, _took) = path::connect(&*net, &host, port).await?;
@@ -375,7 +392,10 @@ impl Pool {
             let SecuredConn { conn, session_lifetime } = secured.map_err(|_| timed_out())??;
             let connection = Connection::new(conn, &tasks, settings);
             if let (Check::Identity(node_id), Some(cluster_id)) = (check, &cluster_id) {
-                let expected = ExpectedNode { cluster_id, node_id, host: &host, port };
+                let proof = node_id
+                    .zip(membership)
+                    .and_then(|(id, (image, listener))| MembershipProof::new(&image.load(), id, &listener));
+                let expected = ExpectedNode { cluster_id, node_id, host: &host, port, proof };
                 tokio::select! {
                     biased;
                     verified = expected.verify(&connection, &warnings, Instant::now() + CONNECT_MAX) => {

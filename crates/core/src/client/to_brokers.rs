@@ -38,6 +38,7 @@ struct CutOff {
 impl ToBrokers {
     /// Finds brokers in `image` as it is at each call.
     pub fn new(pool: Pool, image: Arc<ArcSwap<MetadataImage>>, inter_broker_listener: Arc<str>) -> ToBrokers {
+        pool.prove_membership(&image, &inter_broker_listener);
         ToBrokers { pool, image, listener: inter_broker_listener, cut_off: Arc::default() }
     }
 

@@ -37,6 +37,8 @@ properties! {
     "http.listener", String, Is(""), Any, ReadOnly;
     /// Whether the HTTP listener takes a free port if its own is in use, instead of failing the start.
     "http.listener.fallback", Boolean, Is("false"), Any, ReadOnly;
+    /// Whether the HTTP listener also serves clients without TLS or a login while a running cluster is being secured. It has no effect once the node has an authorizer, or every broker listener authenticates its clients.
+    "http.security.optional", Boolean, Is("false"), Any, ReadOnly;
     /// TLS and authentication on the HTTP listener, which reads its `ssl.*` and `sasl.*` settings with the prefix `listener.name.http.`.
     "http.security.protocol", String, Is("PLAINTEXT"),
         OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly;

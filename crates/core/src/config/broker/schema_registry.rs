@@ -14,6 +14,8 @@ properties! {
     "schema.registry.listener", String, Is(""), Any, ReadOnly;
     /// Whether the registry listener takes a free port if its own is in use, instead of failing the start.
     "schema.registry.listener.fallback", Boolean, Is("false"), Any, ReadOnly;
+    /// Whether the registry listener also serves clients without TLS or a login while a running cluster is being secured. It has no effect once the node has an authorizer, or every broker listener authenticates its clients.
+    "schema.registry.security.optional", Boolean, Is("false"), Any, ReadOnly;
     /// TLS and authentication on the registry listener, which reads its `ssl.*` and `sasl.*` settings with the prefix `listener.name.registry.`. A secured cluster requires a login with every value.
     "schema.registry.security.protocol", String, Is("PLAINTEXT"),
         OneOfIgnoringCase(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly;

@@ -84,6 +84,9 @@ pub mod list_rejections;
 pub mod mirror;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]
+pub mod node_api_versions;
+#[allow(unreachable_pub, dead_code)]
+#[doc(hidden)]
 pub mod restore_topic;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]

@@ -135,6 +135,20 @@ impl SaslServer {
         result.inspect(|login| self.verified.insert(user, password, login))
     }
 
+    /// Identifies a check of `password`: two checks with the same fingerprint have the same outcome. It covers this server, whose
+    /// PLAIN users do not change, and the user's current SCRAM credentials.
+    pub fn password_fingerprint(&self, user: &str, password: &str) -> [u8; 32] {
+        let (image, mut digest) = (self.image.load(), Sha256::new());
+        digest.update(std::ptr::from_ref(self).addr().to_be_bytes());
+        let stored = [ScramHash::Sha512, ScramHash::Sha256]
+            .map(|hash| image.scram().get(user, hash.code()).map_or(&[][..], |it| &it.stored_key));
+        for part in stored.into_iter().chain([user.as_bytes(), password.as_bytes()]) {
+            digest.update(part.len().to_be_bytes());
+            digest.update(part);
+        }
+        digest.finalize().into()
+    }
+
     /// Validates a token with OAUTHBEARER.
     pub async fn check_token(&self, token: &str) -> Result<Login, AuthenticationError> {
         let mut server = self

@@ -13,7 +13,7 @@ use super::{Backend, Console};
 use crate::admin::{Address, AdminClient, AdminError, Dialed, Dialer, Target};
 use crate::api::ConnectionInfo;
 use crate::api::stats::ConnectionStats;
-use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode};
+use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode, MembershipProof};
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Conn;
 use crate::env::net::BoxFuture;
@@ -174,6 +174,7 @@ impl UserDialer {
             node_id: Some(id),
             host: &endpoint.host,
             port: endpoint.port,
+            proof: MembershipProof::new(image, id, &endpoint.listener),
         };
         let verified = expected.verify(&connection, &broker.repeats, Instant::now() + CONNECT_TIMEOUT).await;
         verified.map_err(|error| unreachable(&error))?;
@@ -194,8 +195,8 @@ impl UserDialer {
             }
             Ok(other) => other.name(),
             Err(CallError::Lost(_)) => {
-                "it closed the connection, as a release without the console does. Finish the upgrade, and check that all nodes have \
-                 the same inter.broker.listener.name"
+                "it closed the connection, as an older release does if it has no console or another inter.broker.listener.name. \
+                 Finish the upgrade"
             }
             Err(error) => return Err(unreachable(&error)),
         };
