@@ -309,7 +309,7 @@ impl Node {
                 replicas: Arc::clone(&replicas),
                 tasks: vital.tasks.clone(),
             };
-            let registration = broker_registration(env, setup, &advertised, &features, &logs);
+            let registration = broker_registration(env, setup, &advertised, &features, &logs)?;
             let begins = Box::pin(BrokerLife::begin(&config, around, registration));
             let registered = while_taking_part(&quorum, begins).await?;
             let begun = life.insert(registered.inspect_err(|_| catch_up.on_registration_failed())?);
@@ -717,18 +717,21 @@ fn broker_registration(
     endpoints: &[Endpoint],
     features: &[FeatureRange],
     logs: &LogManager,
-) -> BrokerRegistration {
-    BrokerRegistration {
+) -> Result<BrokerRegistration, StorageError> {
+    // Nodes prove their membership with the incarnation id, so clients must not be able to predict it.
+    let mut secret = [0; 16];
+    env.seeds.fill_secret(&mut secret).map_err(|e| StorageError::io(&setup.metadata_directory.path, e))?;
+    Ok(BrokerRegistration {
         id: setup.config.node_id,
         cluster_id: setup.cluster_id.clone(),
-        incarnation: env.seeds.rng().uuid(),
+        incarnation: uuid::Builder::from_random_bytes(secret).into_uuid(),
         endpoints: endpoints.iter().map(wire_endpoint).collect(),
         features: features.to_vec(),
         rack: setup.config.broker_rack.clone(),
         // A directory that is out of use is as good as not there.
         log_dirs: logs.dirs().iter().filter(|dir| !dir.is_failed()).filter_map(|dir| dir.id()).collect(),
         previous_epoch: logs.clean_shutdown_epoch().unwrap_or(-1),
-    }
+    })
 }
 
 fn wire_endpoint(endpoint: &Endpoint) -> metadata::Endpoint {

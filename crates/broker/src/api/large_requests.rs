@@ -187,7 +187,7 @@ pub(super) async fn answer_if_short<A: Api>(
 /// True for what nodes ask of one another, where they ask it: replication and the quorum must not wait for clients, nor
 /// requests of two nodes for each other.
 fn is_between_nodes(cx: &RequestContext, key: i16, on: On) -> bool {
-    let is_for_brokers = cx.connection.listener.is_for_brokers(&cx.broker.config);
+    let is_for_brokers = cx.connection.is_inter_broker(&cx.broker.config);
     let is_node_request = match on {
         On::Controller | On::InterBroker => true,
         On::Broker | On::Both => is_for_brokers && BETWEEN_BROKERS.contains(&key),

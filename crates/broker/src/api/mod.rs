@@ -22,6 +22,7 @@ pub mod groups;
 pub mod internal_topics;
 mod large_json;
 mod large_requests;
+mod membership;
 pub(crate) mod memory_gauge;
 mod mutation_quota;
 pub mod operations;
@@ -72,7 +73,8 @@ pub enum On {
     Both,
     /// On listeners of the controller.
     Controller,
-    /// On the listener that brokers use among themselves, `inter.broker.listener.name`.
+    /// On the listener that brokers use among themselves, `inter.broker.listener.name`, and to nodes that prove their
+    /// membership on another listener of the broker.
     InterBroker,
 }
 

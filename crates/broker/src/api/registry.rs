@@ -48,7 +48,7 @@ use super::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, ListTransactions,
     TxnOffsetCommit, WriteTxnMarkers,
 };
-use super::{Answer, Begun, On, Served, Wait, forwarding, operations};
+use super::{Answer, Begun, On, Served, Wait, forwarding, membership, operations};
 use crate::wire::guard;
 use crate::wire::header::RequestHeader;
 
@@ -67,10 +67,8 @@ pub struct Entry {
 impl Entry {
     /// True if `broker` serves the API on `connection`. As in Kafka, client metrics are offered only if something receives them.
     pub(super) fn is_served(&self, broker: &Broker, connection: &ConnectionInfo) -> bool {
-        let listener = &connection.listener;
-        listener.serves(self.on)
-            && (self.on != On::InterBroker
-                || (listener.is_for_brokers(&broker.config) && !connection.is_console_user))
+        connection.listener.serves(self.on)
+            && (self.on != On::InterBroker || connection.is_inter_broker(&broker.config))
             && (connection.stats.is_some() || !CLIENT_METRICS.contains(&self.key))
     }
 }
@@ -301,6 +299,9 @@ fn dispatch(
     }
     if let Some(rejection) = entry.rule.reject(&cx) {
         return rejection.into();
+    }
+    if key == ApiVersions::KEY {
+        membership::check_proof(&cx, &body);
     }
     if key == JoinGroup::KEY || key == SyncGroup::KEY {
         connection.is_joining_group.store(key == JoinGroup::KEY, Ordering::Relaxed);

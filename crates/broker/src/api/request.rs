@@ -106,6 +106,8 @@ pub struct ConnectionInfo {
     pub(crate) successor: OnceLock<Arc<ConnectionInfo>>,
     /// True if the console of a node has opened the connection for one of its users.
     pub(crate) is_console_user: bool,
+    /// See [`ConnectionInfo::is_inter_broker`].
+    pub(super) has_proven_membership: AtomicBool,
     /// The principal of a client that has not authenticated.
     anonymous: Principal,
     /// The effects of client quotas.
@@ -156,6 +158,7 @@ impl ConnectionInfo {
             authenticated: OnceLock::new(),
             successor: OnceLock::new(),
             is_console_user: false,
+            has_proven_membership: AtomicBool::new(false),
             anonymous: Principal::new(Arc::clone(&listener.principal)),
             listener,
             peer,

@@ -220,7 +220,7 @@ fn classify(broker: &Arc<Broker>, info: &Arc<ConnectionInfo>, size: usize, start
         return RequestClass::of_produce(size);
     }
     let header = Bytes::copy_from_slice(&start[..start.len().min(NODE_HEADER_BYTES_MAX)]);
-    let serves_nodes = info.listener.is_controller || info.listener.is_for_brokers(&broker.config);
+    let serves_nodes = info.listener.is_controller || info.is_inter_broker(&broker.config);
     if serves_nodes && crate::api::peer_kind::is_node(broker, info, &header) == Some(true) {
         RequestClass::Node
     } else {

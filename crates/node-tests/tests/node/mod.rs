@@ -94,6 +94,9 @@ mod turns;
 #[path = "session_test.rs"]
 mod session;
 
+#[path = "listener_change_test.rs"]
+mod listener_change;
+
 #[path = "monitoring_test.rs"]
 mod monitoring_test;
 
