@@ -18,6 +18,7 @@ mod controller_gate;
 pub mod data;
 mod errors;
 mod forwarding;
+mod freshness;
 pub mod groups;
 pub mod internal_topics;
 mod large_json;
@@ -100,6 +101,12 @@ pub trait Api: 'static {
     #[doc(hidden)]
     const MAY_BE_ONE_WAY: bool = false;
 
+    /// True if the response is taken from the broker's copy of the cluster metadata. `api::freshness` then guards the request.
+    #[doc(hidden)]
+    fn reads_metadata(_request: &Self::Request) -> bool {
+        false
+    }
+
     /// True if the client had better ask another broker next time: its connection is closed after the answer.
     fn sends_away(_cx: &RequestContext) -> bool {
         false
@@ -157,6 +164,9 @@ impl<A: Api> Served for A {
 }
 
 async fn answer<A: Api>(cx: &RequestContext, request: A::Request) -> Option<Response> {
+    if A::reads_metadata(&request) && !Box::pin(cx.admit_metadata_read()).await {
+        return Some(Response::nothing().and_close());
+    }
     let response = A::handle(cx, request).await;
     if A::MAY_BE_ONE_WAY && cx.correlation_id == ONE_WAY_ID {
         return Some(Response::nothing());

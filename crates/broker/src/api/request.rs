@@ -14,6 +14,7 @@ use super::On;
 use super::RateLimit;
 use super::answer_budget::AnswerBudget;
 use super::data::RefusedBatches;
+use super::freshness::MetadataSeen;
 use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
 use super::memory_gauge::MemoryGauge;
@@ -40,7 +41,7 @@ use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
 use crate::security::{NodeSecurity, Principal};
 use crate::share_partition::SharePartitions;
 use crate::telemetry::Repeats;
-use crate::types::NodeId;
+use crate::types::{NodeId, PartitionIndex, TopicId};
 use crate::wire::header::RequestHeader;
 
 /// How long an answer to who leads what waits at most for news that this broker is taking in.
@@ -132,6 +133,7 @@ pub struct ConnectionInfo {
     pub(super) forwarded_deadline: Option<Instant>,
     /// True once a request met no active controller here.
     met_no_controller: AtomicBool,
+    pub(super) metadata_seen: Mutex<MetadataSeen>,
     /// True once it was told what may be old.
     told_old: AtomicBool,
 }
@@ -177,6 +179,7 @@ impl ConnectionInfo {
             met_no_controller: AtomicBool::new(false),
             response_memory: OnceLock::new(),
             holds_scarce_memory: AtomicBool::new(false),
+            metadata_seen: Mutex::default(),
             told_old: AtomicBool::new(false),
         }
     }
@@ -325,6 +328,11 @@ impl Broker {
     /// The cluster as it is known now.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.metadata.load_full()
+    }
+
+    /// False if `leader` is this broker, and it may have been replaced without knowing it.
+    pub(super) fn may_name_leader(&self, topic: TopicId, index: PartitionIndex, leader: NodeId) -> bool {
+        leader != self.config.node_id || self.replicas.check_lease_by_id(topic, index).is_ok()
     }
 
     /// A broker that clients can be sent to: this one if it is up, or any other.

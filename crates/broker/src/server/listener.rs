@@ -179,6 +179,7 @@ impl Server {
                 );
                 info.stats =
                     stats.as_ref().map(|stats| Arc::new(ConnectionStats::new(stats, &self.info.name)));
+                info.note_accepted(&broker);
                 let info = Arc::new(info);
                 ConnectionStats::list(&info);
                 let Some(permit) = admitted else {

@@ -34,6 +34,10 @@ impl Api for DescribeAcls {
     const ON: On = On::Both;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: DescribeAclsRequest) -> DescribeAclsResponse {
         match describe(cx, &request) {
             Ok(resources) => DescribeAclsResponse::default().with_resources(resources),

@@ -37,6 +37,10 @@ impl Api for DescribeClientQuotas {
     const ON: On = On::Broker;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(
         cx: &RequestContext,
         request: DescribeClientQuotasRequest,

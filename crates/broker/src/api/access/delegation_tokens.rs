@@ -233,6 +233,10 @@ impl Api for DescribeDelegationToken {
     const ON: On = On::Both;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: Self::Request) -> Self::Response {
         match describe(cx, &request) {
             Ok(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),

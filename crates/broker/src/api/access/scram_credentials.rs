@@ -36,6 +36,10 @@ impl Api for DescribeUserScramCredentials {
     const ON: On = On::Both;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: Self::Request) -> Self::Response {
         let users = request.users.unwrap_or_default();
         let outcome = describe(cx, &users);

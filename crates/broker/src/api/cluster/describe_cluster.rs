@@ -36,6 +36,11 @@ impl Api for DescribeCluster {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
     const ON: On = On::Both;
 
+    fn reads_metadata(request: &Self::Request) -> bool {
+        // Tagged fields carry notices and health reports, which a broker that is cut off must still serve.
+        request.unknown_tagged_fields.is_empty()
+    }
+
     async fn handle(cx: &RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse {
         let listener = &cx.connection.listener;
         let here = if listener.is_controller { CONTROLLERS } else { BROKERS };

@@ -34,6 +34,10 @@ impl Api for DescribeConfigs {
     const ON: On = On::Both;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
         let (with_synonyms, with_docs) = (request.include_synonyms, request.include_documentation);
         if let Some(other) =

@@ -30,6 +30,10 @@ impl Api for ListConfigResources {
     const ON: On = On::Broker;
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
         if !cx.authorize(Operation::DescribeConfigs, Resource::Cluster) {
             return ListConfigResourcesResponse::default()

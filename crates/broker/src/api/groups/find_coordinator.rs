@@ -36,6 +36,10 @@ impl Api for FindCoordinator {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=6;
     const ON: On = On::Broker;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     fn sends_away(cx: &RequestContext) -> bool {
         cx.may_be_old_again()
     }

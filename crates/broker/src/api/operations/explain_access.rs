@@ -16,6 +16,10 @@ impl Api for ExplainAccess {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::Broker;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: ExplainAccessRequest) -> ExplainAccessResponse {
         let failed =
             |error: ErrorCode| ExplainAccessResponse { error_code: error.code(), ..Default::default() };

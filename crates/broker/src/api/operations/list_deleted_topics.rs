@@ -17,6 +17,10 @@ impl Api for ListDeletedTopics {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::Both;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(cx: &RequestContext, request: ListDeletedTopicsRequest) -> ListDeletedTopicsResponse {
         let image = cx.broker.image();
         let wanted = image.deleted_topics().filter(|it| request.name.is_empty() || *it.name == *request.name);

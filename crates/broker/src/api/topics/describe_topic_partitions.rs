@@ -15,7 +15,7 @@ use crate::schema::api::describe_topic_partitions_response::{
 };
 use crate::schema::api::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use crate::security::acl::{Operation, Resource};
-use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, NodeId, PartitionIndex, TopicId};
 
 /// Key 75.
 pub struct DescribeTopicPartitions;
@@ -26,12 +26,17 @@ impl Api for DescribeTopicPartitions {
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
     const ON: On = On::Broker;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     async fn handle(
         cx: &RequestContext,
         request: DescribeTopicPartitionsRequest,
     ) -> DescribeTopicPartitionsResponse {
         let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
         let limit = limit.min(cx.broker.config.max_request_partition_size_limit).max(1);
+        cx.until_up_to_date().await;
         let image = cx.broker.image();
         let lists_all = request.topics.is_empty();
         let may_describe = |name: &str| {
@@ -44,8 +49,17 @@ impl Api for DescribeTopicPartitions {
         };
         let operations = |name: &str| cx.authorized_operations(Resource::Topic(name));
         let listener = &cx.connection.listener.name;
-        View { image: &image, listener, may_describe: &may_describe, operations: &operations }
-            .answer(request, limit)
+        let may_name_leader = |topic, index, leader| cx.broker.may_name_leader(topic, index, leader);
+        let unknown_topic = cx.unknown_topic_error(ErrorCode::UnknownTopicOrPartition);
+        View {
+            image: &image,
+            listener,
+            may_describe: &may_describe,
+            operations: &operations,
+            may_name_leader: &may_name_leader,
+            unknown_topic,
+        }
+        .answer(request, limit)
     }
 }
 
@@ -56,6 +70,9 @@ struct View<'a> {
     may_describe: &'a dyn Fn(&str) -> bool,
     /// The authorized operations on a topic.
     operations: &'a dyn Fn(&str) -> i32,
+    may_name_leader: &'a dyn Fn(TopicId, PartitionIndex, NodeId) -> bool,
+    /// The error for a topic that the image lacks.
+    unknown_topic: ErrorCode,
 }
 
 impl View<'_> {
@@ -98,7 +115,9 @@ impl View<'_> {
                             break;
                         }
                     }
-                    None => page.response.topics.push(unknown(name, (self.operations)(name))),
+                    None => {
+                        page.response.topics.push(unknown(name, self.unknown_topic, (self.operations)(name)))
+                    }
                 }
             }
             page.response.topics.extend(denied.into_iter().map(|name| {
@@ -113,7 +132,8 @@ impl View<'_> {
     /// Adds what fits of a topic; false if something did not fit.
     fn add(&self, page: &mut Page, topic: &Topic, first: usize) -> bool {
         let fitting = topic.iter().skip(first).take(page.left);
-        let partitions: Vec<_> = fitting.map(|(index, partition)| self.partition(index, partition)).collect();
+        let partitions: Vec<_> =
+            fitting.map(|(index, partition)| self.partition(topic.id, index, partition)).collect();
         let next = first.saturating_add(partitions.len());
         page.left -= partitions.len();
         page.response.topics.push(
@@ -133,13 +153,16 @@ impl View<'_> {
 
     fn partition(
         &self,
+        topic: TopicId,
         index: PartitionIndex,
         partition: &Partition,
     ) -> DescribeTopicPartitionsResponsePartition {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|&id| BrokerId(id)).collect::<Vec<_>>();
         let is_offline = |id: &NodeId| !self.can_be_reached(*id) || self.image.is_dir_offline(partition, *id);
         let offline: Vec<NodeId> = partition.replicas.iter().copied().filter(is_offline).collect();
-        let leader = if self.can_be_reached(partition.leader) { partition.leader } else { NO_LEADER };
+        let has_leader =
+            self.can_be_reached(partition.leader) && (self.may_name_leader)(topic, index, partition.leader);
+        let leader = if has_leader { partition.leader } else { NO_LEADER };
         DescribeTopicPartitionsResponsePartition::default()
             .with_partition_index(index)
             .with_leader_id(BrokerId(leader))
@@ -178,9 +201,9 @@ impl Page {
     }
 }
 
-fn unknown(name: &WireTopicName, operations: i32) -> DescribeTopicPartitionsResponseTopic {
+fn unknown(name: &WireTopicName, error: ErrorCode, operations: i32) -> DescribeTopicPartitionsResponseTopic {
     let error = match invalid_name(name) {
-        None => ErrorCode::UnknownTopicOrPartition,
+        None => error,
         Some(_why) => ErrorCode::InvalidTopicException,
     };
     DescribeTopicPartitionsResponseTopic::default()
@@ -206,9 +229,20 @@ mod tests {
     use crate::api::test_image::image;
     use crate::schema::api::describe_topic_partitions_request::TopicRequest;
 
+    fn view<'a>(image: &'a MetadataImage, listener: &'a str) -> View<'a> {
+        View {
+            image,
+            listener,
+            may_describe: &|_| true,
+            operations: &|_| 0,
+            may_name_leader: &|_, _, _| true,
+            unknown_topic: ErrorCode::UnknownTopicOrPartition,
+        }
+    }
+
     fn ask(topics: &[&str], cursor: Option<(&str, i32)>, limit: usize) -> (String, Option<(String, i32)>) {
         let image = image(&[("a", 3), ("b", 1), ("c", 2)], &[]);
-        let view = View { image: &image, listener: "PLAINTEXT", may_describe: &|_| true, operations: &|_| 0 };
+        let view = view(&image, "PLAINTEXT");
         let topics = topics.iter().map(|name| TopicRequest::default().with_name(wire_name(name)));
         let cursor = cursor.map(|(name, index)| {
             Begin::default().with_topic_name(wire_name(name)).with_partition_index(index)
@@ -254,7 +288,7 @@ mod tests {
     #[test]
     fn a_leader_without_the_listener_cannot_be_reached() {
         let image = image(&[("a", 1)], &[]);
-        let view = View { image: &image, listener: "OTHER", may_describe: &|_| true, operations: &|_| 0 };
+        let view = view(&image, "OTHER");
         let response = view.answer(DescribeTopicPartitionsRequest::default(), 9);
         let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.leader_id.0, partition.offline_replicas.len()), (NO_LEADER, 1));

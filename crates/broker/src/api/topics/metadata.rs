@@ -43,6 +43,10 @@ impl Api for Metadata {
     // Called again, it finds the topics that it has made.
     const DESCRIBES: bool = true;
 
+    fn reads_metadata(_: &Self::Request) -> bool {
+        true
+    }
+
     fn sends_away(cx: &RequestContext) -> bool {
         cx.may_be_old_again()
     }
@@ -199,7 +203,12 @@ impl Wanted {
             None => {
                 let name = self.name.as_ref().filter(|_| with_operations);
                 let operations = name.map(|name| cx.authorized_operations(Resource::Topic(name)));
-                self.missing(cx.version).with_topic_authorized_operations(operations.unwrap_or(i32::MIN))
+                let mut missing = self.missing(cx.version);
+                if missing.error_code != ErrorCode::InvalidTopicException.code() {
+                    missing.error_code =
+                        cx.unknown_topic_error(ErrorCode::from_answer(missing.error_code)).code();
+                }
+                missing.with_topic_authorized_operations(operations.unwrap_or(i32::MIN))
             }
         }
     }
@@ -254,9 +263,7 @@ fn describe_partition(
     let listener = &*cx.connection.listener.name;
     let is_offline = |id: &NodeId| is_offline(image, listener, partition, *id);
     let offline: Vec<NodeId> = partition.replicas.iter().copied().filter(is_offline).collect();
-    let may_lead = partition.leader != cx.broker.config.node_id
-        || cx.broker.replicas.check_lease_by_id(topic.id, index).is_ok();
-    let leader = match may_lead {
+    let leader = match cx.broker.may_name_leader(topic.id, index, partition.leader) {
         true => leader_for(image, listener, partition, cx.version),
         false => Err(ErrorCode::LeaderNotAvailable),
     };

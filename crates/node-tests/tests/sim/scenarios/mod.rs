@@ -39,6 +39,9 @@ mod secured;
 #[path = "slow_cluster_test.rs"]
 mod slow_cluster;
 
+#[path = "stale_metadata_test.rs"]
+mod stale_metadata;
+
 #[path = "tiered_test.rs"]
 mod tiered;
 
