@@ -152,10 +152,29 @@ def test_a_verified_password_stops_working_when_it_is_changed_or_deleted(node):
     until("the user is gone", lambda: status(registry, basic("carol", "second")) == 401)
 
 
+def test_a_stale_password_does_not_lock_out_the_new_one_and_guesses_do(node):
+    def log_in(password):
+        return status(client(node), basic("dave", password) | {"X-Forwarded-For": "127.0.0.10"})
+
+    until("the stale client is told to back off", lambda: log_in("next") == 429, every=0)
+    # The password that has failed so far becomes the right one.
+    scram = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
+    node.admin.alter_user_scram_credentials([UserScramCredentialUpsertion("dave", scram, b"next")])["dave"].result(60)
+    until("the new password works", lambda: log_in("next") == 200)
+    statuses = [(log_in("old"), log_in("next")) for _ in range(15)]
+    assert all(old in (401, 429) and new == 200 for old, new in statuses), statuses
+    guesses = itertools.count()
+    until("guesses use up the attempts", lambda: log_in(f"guess-{next(guesses)}") == 429 and log_in("next") == 429, every=0)
+
+
 def test_both_http_listeners_share_one_limit_on_failed_logins(node):
-    guess = basic("guessed", "wrong") | {"X-Forwarded-For": "127.0.0.9"}
-    until("the limit is reached", lambda: node_get(node, "/metrics", guess).status == 429)
-    assert any(status(client(node), guess) == 429 for _ in range(3))
+    numbers = itertools.count()
+
+    def guess():
+        return basic("guessed", f"wrong-{next(numbers)}") | {"X-Forwarded-For": "127.0.0.9"}
+
+    until("the limit is reached", lambda: node_get(node, "/metrics", guess()).status == 429)
+    assert any(status(client(node), guess()) == 429 for _ in range(3))
     assert status(as_user(node, "guessed")) == 200
 
 

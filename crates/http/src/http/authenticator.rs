@@ -8,12 +8,13 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use base64::Engine as _;
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::LISTENER_NAME;
 use super::client_listeners::{CertificateIdentity, ClientListeners};
-use super::login_limit::{LoginLimit, LoginSource};
+use super::login_limit::{Fingerprint, LoginLimit, LoginSource};
 use crate::config::Setup;
 use crate::env::{Conn, Seeds};
 use crate::security::audit::AuthenticationEvent;
@@ -49,6 +50,16 @@ impl<'a> Credential<'a> {
             Credential::Certificate(principal) => principal.text(),
             Credential::Unusable(_) => "",
         }
+    }
+
+    /// `None` unless it is a password.
+    fn fingerprint(self, servers: &[Arc<SaslServer>]) -> Option<Fingerprint> {
+        let Credential::Password { user, password } = self else { return None };
+        let mut digest = Sha256::new();
+        for server in servers {
+            digest.update(server.password_fingerprint(user, password));
+        }
+        Some(digest.finalize().into())
     }
 }
 
@@ -194,7 +205,6 @@ impl Authenticator {
         credential: Credential<'_>,
     ) -> Result<Login, LoginError> {
         let source = LoginSource::new(peer.ip(), credential.account());
-        let not_checked = || Err("not checked, because too many logins have failed".to_owned());
         let (checked, is_limited, _turn) = if matches!(credential, Credential::Token(_)) {
             // A token takes no turn, because its check may wait for a key server that hangs. A signature cannot be guessed, so a valid
             // token passes whatever has failed before.
@@ -204,14 +214,9 @@ impl Authenticator {
         } else {
             // Requests that wait here hold no attempt, so many valid ones at once do not reach the limit.
             let turn = self.checks.acquire().await.map_err(|_| LoginError::Limited)?;
-            let attempt = self.limit.lock().take_attempt(source);
-            match attempt {
-                Some(attempt) => {
-                    let checked = self.check(servers, credential).await;
-                    (checked.inspect(|_| self.limit.lock().refund(&attempt)), false, Some(turn))
-                }
-                None => (not_checked(), true, None),
-            }
+            let (checked, is_limited, is_new) = self.check_within_limit(source, servers, credential).await;
+            // Only a guess keeps its turn during the delay, so that stale clients do not slow down the others.
+            (checked, is_limited, is_new.then_some(turn))
         };
         let why = match checked {
             Ok(login) => {
@@ -226,6 +231,38 @@ impl Authenticator {
         }
         sleep(FAILURE_DELAY).await;
         Err(if is_limited { LoginError::Limited } else { LoginError::Rejected })
+    }
+
+    /// Returns the outcome, whether the client is limited, and whether the credential was checked.
+    async fn check_within_limit(
+        &self,
+        source: LoginSource,
+        servers: &[Arc<SaslServer>],
+        credential: Credential<'_>,
+    ) -> (Result<Login, String>, bool, bool) {
+        let password = credential.fingerprint(servers);
+        let attempt = {
+            let mut limit = self.limit.lock();
+            if password.is_some_and(|it| limit.has_failed(source, it)) {
+                return (
+                    Err("the same password has failed before".to_owned()),
+                    limit.count_repeat(source),
+                    false,
+                );
+            }
+            limit.take_attempt(source)
+        };
+        let Some(attempt) = attempt else {
+            return (Err("not checked, because too many logins have failed".to_owned()), true, false);
+        };
+        let checked = self.check(servers, credential).await;
+        if checked.is_ok() {
+            self.limit.lock().refund(&attempt);
+        } else if let Some(password) = password.filter(|it| credential.fingerprint(servers) == Some(*it)) {
+            // If the stored credential has changed meanwhile, it is unknown which one the password has failed against.
+            self.limit.lock().record_failure(source, password);
+        }
+        (checked, false, true)
     }
 
     async fn check(&self, servers: &[Arc<SaslServer>], credential: Credential<'_>) -> Result<Login, String> {

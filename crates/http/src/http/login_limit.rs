@@ -3,6 +3,9 @@
 //! The strict limit is for one account at one address. A limit by account alone would let any client lock that account out, and a strict
 //! limit by address would let one user lock out the others behind a proxy. A wider limit by address stops a client that tries many
 //! accounts. It does not apply to the accounts that have logged in from that address.
+//!
+//! Repeating a wrong password is no new guess, and uses no attempt. An instance that still has a replaced password would otherwise take
+//! every attempt, and lock out the instances at its address that have the new one.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,6 +20,8 @@ const ACCOUNT_BURST: u32 = 10;
 /// An address recovers faster than one account can fail.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(2);
 const ADDRESS_BURST: u32 = 25;
+/// How long a wrong password is remembered. Its next use costs one attempt again.
+const FAILURE_MEMORY: Duration = Duration::from_secs(600);
 /// The entries of each table.
 const ENTRIES_MAX: usize = 4096;
 
@@ -38,6 +43,9 @@ impl LoginSource {
     }
 }
 
+/// Identifies a password and what it is checked against, so it changes when the account gets a new password.
+pub(super) type Fingerprint = [u8; 32];
+
 /// An attempt that counts as failed unless it is refunded.
 pub(super) struct Attempt {
     source: LoginSource,
@@ -48,6 +56,10 @@ pub(super) struct LoginLimit {
     accounts: Buckets<LoginSource>,
     addresses: Buckets<IpAddr>,
     last_logins: BTreeMap<LoginSource, Instant>,
+    /// When each wrong password was checked.
+    failures: BTreeMap<(LoginSource, Fingerprint), Instant>,
+    /// Tells a client that repeats a wrong password to back off. It limits no other password.
+    repeats: Buckets<LoginSource>,
 }
 
 impl LoginLimit {
@@ -56,6 +68,12 @@ impl LoginLimit {
             accounts: Buckets { burst: ACCOUNT_BURST, interval: ATTEMPT_INTERVAL, full_at: BTreeMap::new() },
             addresses: Buckets { burst: ADDRESS_BURST, interval: ADDRESS_INTERVAL, full_at: BTreeMap::new() },
             last_logins: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            repeats: Buckets {
+                burst: ACCOUNT_BURST - 1,
+                interval: ATTEMPT_INTERVAL,
+                full_at: BTreeMap::new(),
+            },
         }
     }
 
@@ -69,6 +87,24 @@ impl LoginLimit {
         }
         insert_bounded(&mut self.accounts.full_at, source, account_full_at);
         Some(Attempt { source, is_charged_to_address })
+    }
+
+    pub(super) fn record_failure(&mut self, source: LoginSource, password: Fingerprint) {
+        insert_bounded(&mut self.failures, (source, password), Instant::now());
+    }
+
+    pub(super) fn has_failed(&self, source: LoginSource, password: Fingerprint) -> bool {
+        self.failures.get(&(source, password)).is_some_and(|at| at.elapsed() < FAILURE_MEMORY)
+    }
+
+    /// Counts a password that [has failed](LoginLimit::has_failed) before, and returns whether the client is limited. It is whenever a
+    /// new guess would be: a different response would let a client search for the old password without any limit.
+    pub(super) fn count_repeat(&mut self, source: LoginSource) -> bool {
+        let Some(full_at) = self.repeats.after_attempt(&source) else { return true };
+        insert_bounded(&mut self.repeats.full_at, source, full_at);
+        self.accounts.after_attempt(&source).is_none()
+            || (!self.last_logins.contains_key(&source)
+                && self.addresses.after_attempt(&source.network).is_none())
     }
 
     /// Returns the attempt of a successful login. Earlier failures still count, or a valid login would reset the limit.
@@ -146,6 +182,26 @@ mod tests {
         let checked = (0..100).filter_map(|user| attempt(limit, "10.0.0.1", &user.to_string())).count();
         assert_eq!(checked, ADDRESS_BURST as usize);
         assert!(attempt(limit, "10.0.0.1", "alice").is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_password_uses_no_attempt_and_is_limited_whenever_a_guess_is() {
+        let limit = &mut LoginLimit::new();
+        let [stale, guessed, elsewhere] =
+            ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|it| LoginSource::new(it.parse().unwrap(), "alice"));
+        for source in [stale, guessed] {
+            assert!(limit.take_attempt(source).is_some());
+            limit.record_failure(source, [1; 32]);
+        }
+        assert!(limit.has_failed(stale, [1; 32]));
+        assert!(!limit.has_failed(stale, [2; 32]) && !limit.has_failed(elsewhere, [1; 32]));
+        assert_eq!((0..100).filter(|_| !limit.count_repeat(stale)).count(), ACCOUNT_BURST as usize - 1);
+        assert_eq!((0..100).filter_map(|_| limit.take_attempt(stale)).count(), ACCOUNT_BURST as usize - 1);
+
+        while limit.take_attempt(guessed).is_some() {}
+        assert!(limit.count_repeat(guessed));
+        tokio::time::advance(FAILURE_MEMORY).await;
+        assert!(!limit.has_failed(stale, [1; 32]));
     }
 
     #[tokio::test(start_paused = true)]
