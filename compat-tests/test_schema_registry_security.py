@@ -25,7 +25,7 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 from rig import places, wire
-from rig.broker import Broker
+from rig.broker import Broker, free_port
 from rig.identities import CertificateAuthority, TokenIssuer
 from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
 from rig.prometheus import enable_http, node_get
@@ -455,3 +455,27 @@ def test_only_a_privileged_group_counts_as_an_outside_registry(new_broker):
     until("writes are rejected", lambda: registry.request("PUT", "/config", {"normalize": False}).status == 422)
     assert "admin" not in registry.request("PUT", "/config", {"normalize": False}).text
     until("the log names the group", lambda: 'active in group "admin"' in one.since_start())
+
+
+@pytest.mark.parametrize(("is_optional", "other", "is_open"), [
+    (True, {}, True),
+    (False, {}, False),
+    (True, {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}, False),
+    (True, SASL | {"listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT"}, False),
+], ids=["set", "unset", "authorizer", "no-open-listener"])
+def test_optional_security_needs_its_setting_and_an_open_kafka_listener(new_broker, is_optional, other, is_open):
+    made = new_broker("optional-security", {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.users.plain.sasl.jaas.config": JAAS,
+        "schema.registry.security.optional": str(is_optional).lower(),
+    } | other, start=False)
+    made.properties["listeners"] += f",USERS://{made.host}:{free_port()}"
+    enable_http(made)
+    enable_registry(made)
+    made.start()
+    assert [status(Registry(made), it) for it in ({}, basic("admin", "wrong"))] == [200 if is_open else 401] * 2
+    assert status(Registry(made), basic("admin", "admin-secret")) == 200
+    assert ("Serving 127.0.0.1 without a login" in made.since_start()) == is_open
+    # The console has a setting of its own.
+    assert node_get(made, "/console/topics").status == 401

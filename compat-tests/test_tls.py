@@ -1,6 +1,8 @@
 """The security guide as a reader follows it, securing a cluster under load, and replacing certificates without a restart."""
 
+import collections
 import contextlib
+import http.client
 import os
 import re
 import signal
@@ -25,10 +27,16 @@ from confluent_kafka.admin import (
 )
 from kafka import KafkaConsumer
 from rig import places, wire
-from rig.admin import answered
+from rig.admin import answered, watermarks
 from rig.broker import free_port
+from rig.cluster import Cluster
 from rig.load import Load, consume, make
+from rig.mirroring import Site
+from rig.prometheus import enable_http
+from rig.remote_storage import TIERING
+from rig.schema_registry import Registry, avro_record, basic, enable_registry, schema_request
 from rig.wait import until
+from test_console_security import Browser
 from test_manual import BLOCK, Reader, examples
 
 pytestmark = pytest.mark.ottla_only("these follow ottla's guide")
@@ -118,8 +126,8 @@ class Migration:
                 value = ",".join(listener for listener in value.split(",") if not listener.startswith("CONTROLLER"))
             yield key, value
 
-    def restart(self, load, admin):
-        """The guide's next rolling restart. The producer must make progress in every mixed state."""
+    def restart(self, load, admin, services):
+        """The guide's next rolling restart. The producer and the other services must work in every mixed state."""
         block = self.blocks.pop(0)
 
         def in_sync():
@@ -133,18 +141,73 @@ class Migration:
             self.cluster.start()
             until("the ISR is complete", in_sync)
             load.goes_on()
+            services.check(load.topic)
 
 
-def test_rolling_restarts_secure_a_cluster_without_a_failed_call(new_cluster, reader):
+class Services:
+    """The clients of the registry, the console and the metrics, and tiered storage. Without a `user` they use plain HTTP and no login."""
+
+    def __init__(self, cluster, store):
+        self.cluster, self.store, self.user, self.tls = cluster, store, None, None
+        self.schemas = 0
+
+    def registry(self, node):
+        registry = Registry(node, basic(self.user, f"{self.user}-password") if self.user else {}, self.tls)
+        registry.address = ("localhost", registry.address[1])
+        return registry
+
+    def browser(self, node):
+        browser = Browser(node, self.tls)
+        browser.address = ("localhost", browser.address[1])
+        return browser
+
+    def segments(self, topic):
+        return collections.Counter(path.parent for path in self.store.rglob("*.log") if topic in str(path.relative_to(self.store)))
+
+    def check(self, topic):
+        uploaded = self.segments(topic)
+        for node in self.cluster.nodes:
+            self.schemas += 1
+            request = schema_request(avro_record("Order", {"name": f"f{self.schemas}", "type": "int", "default": 0}))
+            assert self.registry(node).call("POST", "/subjects/orders-value/versions", request)["id"] == self.schemas
+            browser = self.browser(node)
+            if self.user:
+                assert browser.get("/metrics", basic("admin", "admin-password")).status == 200
+                assert browser.log_in("admin", password="admin-password").status == 303
+            else:
+                assert browser.get("/metrics").status == 200
+            # Each partition has another leader, so the page needs the other brokers.
+            page = browser.get(f"/console/topic/records?topic={topic}")
+            assert page.status == 200 and "does not serve the console" not in page.text, page.text
+        until("every partition uploads a segment", lambda: len(self.segments(topic) - uploaded) == 4)
+
+    def assert_closed(self):
+        for node in self.cluster.nodes:
+            assert self.registry(node).request("GET", "/subjects", headers=basic(self.user, "wrong")).status == 401
+            assert self.browser(node).get("/metrics").status == 401 and not self.browser(node).is_logged_in()
+            with pytest.raises((http.client.HTTPException, ConnectionError)):
+                Registry(node).request("GET", "/subjects")
+
+
+def test_rolling_restarts_secure_a_cluster_without_a_failed_call(ends, new_broker, reader, tmp_path):
     reader.follow(examples(section("A new cluster"))[0])
-    cluster = new_cluster("securing", nodes=4)
+    store = tmp_path / "store"
+    store.mkdir()
+    cluster = ends(Cluster("securing", nodes=4, properties=TIERING | {"remote.storage.url": store.as_uri()}))
+    for node in cluster.nodes:
+        enable_http(node)
+        enable_registry(node)
+    cluster.start()
+    services, standby = Services(cluster, store), Site(new_broker("securing-standby"))
     migration = Migration(cluster, reader.home)
     plain_admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "reconnect.backoff.max.ms": 200, "log_level": 0})
     # Every node leads a partition and follows two, and records go to all of them.
     spread = {"sticky.partitioning.linger.ms": 0}
-    load = Load(cluster, make(cluster, "before", partitions=4), **spread)
-    make(cluster, "orders", partitions=4)
-    migration.restart(load, plain_admin)
+    tiered = {"remote.storage.enable": "true", "segment.ms": "1000"}
+    load = Load(cluster, make(cluster, "before", partitions=4, **tiered), **spread)
+    make(cluster, "orders", partitions=4, **tiered)
+    standby.run(f"mirror create standby --source {cluster.bootstrap} --topics orders")
+    migration.restart(load, plain_admin, services)
 
     scram = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096)
     users = [UserScramCredentialUpsertion(user, scram, f"{user}-password".encode()) for user in ("admin", "shop")]
@@ -152,12 +215,18 @@ def test_rolling_restarts_secure_a_cluster_without_a_failed_call(new_cluster, re
         done.result(60)
     assert set(map(str, load.end())) <= set(consume(cluster, "before"))
     load, admin = Load(cluster, "orders", **migration.client("shop"), **spread), AdminClient(migration.client("admin"))
-    migration.restart(load, admin)
-    migration.restart(load, admin)
+    source = migration.client("admin")
+    (tmp_path / "source.conf").write_text("".join(f"{key}={value}\n" for key, value in source.items() if key.startswith(("security.", "sasl.", "ssl."))))
+    standby.run(f"mirror alter standby --source {source['bootstrap.servers']} --source-config {tmp_path / 'source.conf'}")
+    # The HTTP clients need not move before restart 3.
+    migration.restart(load, admin, services)
+    services.user, services.tls = "shop", ssl.create_default_context(cafile=reader.home / "ca.pem")
+    migration.restart(load, admin, services)
+    services.assert_closed()
 
     acl = AclBinding(ResourceType.TOPIC, "orders", ResourcePatternType.LITERAL, "User:shop", "*", AclOperation.ALL, AclPermissionType.ALLOW)
     answered(lambda: admin.create_acls([acl])[acl].result(60))
-    migration.restart(load, admin)
+    migration.restart(load, admin, services)
     assert not migration.blocks
     acked = load.end()
 
@@ -167,6 +236,7 @@ def test_rolling_restarts_secure_a_cluster_without_a_failed_call(new_cluster, re
     until("every record is read", lambda: values.extend(int(it.value()) for it in consumer.consume(1000, 0.2) if not it.error()) or len(values) >= len(acked))
     consumer.close()
     assert sorted(values) == sorted(acked)
+    until("the mirror has every record", lambda: sum(high for _, high in watermarks(standby.bootstrap, "orders", range(4))) == len(acked))
     denied = AdminClient(migration.client("shop")).list_topics("before", 30).topics["before"].error
     assert denied.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
     assert not any(node.accepts() for node in cluster.nodes)

@@ -22,6 +22,8 @@ pub(super) struct Client {
     pub(super) peer: SocketAddr,
     /// Evaluated for each request, so that the removal of a CA also applies to open connections.
     pub(super) certificate: Option<CertificateIdentity>,
+    /// See [`Handshake::skips_tls`](super::authenticator::Handshake::skips_tls).
+    pub(super) skips_tls: bool,
 }
 
 impl Client {
@@ -71,7 +73,8 @@ pub(super) async fn require_describe_cluster(
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
-    match authenticate(&authenticator, &client, authorization.as_ref()).await {
+    let login = authenticate(&authenticator, &client, authorization.as_ref()).await;
+    match login.or_else(|error| authenticator.admit_without_login(client.peer).ok_or(error)) {
         Err(LoginError::Limited) => {
             let retry_after = [(header::RETRY_AFTER, HeaderValue::from(ATTEMPT_INTERVAL.as_secs()))];
             let why = "Too many logins from this address have failed. Passwords are not checked for now\n";

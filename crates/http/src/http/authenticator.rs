@@ -15,6 +15,9 @@ use tokio::time::sleep;
 use super::LISTENER_NAME;
 use super::client_listeners::{CertificateIdentity, ClientListeners};
 use super::login_limit::{Fingerprint, LoginLimit, LoginSource};
+use super::optional_security::OptionalSecurity;
+use super::optional_tls;
+use crate::api::operations::act_as_user::HTTP_OPTIONAL_KEY;
 use crate::config::Setup;
 use crate::env::{Conn, Seeds};
 use crate::security::audit::AuthenticationEvent;
@@ -69,11 +72,20 @@ pub(super) enum LoginError {
     Limited,
 }
 
+/// What the handshake of a connection has established.
+#[derive(Default)]
+pub(super) struct Handshake {
+    pub(super) certificate: Option<ClientCertificate>,
+    /// True if the listener has TLS, but it is optional and the client speaks plain HTTP.
+    pub(super) skips_tls: bool,
+}
+
 #[derive(Clone)]
 pub struct Authenticator {
     pub(super) security: Arc<NodeSecurity>,
     pub(super) listener_name: &'static str,
     pub(super) client_listeners: Arc<ClientListeners>,
+    pub(super) optional: Option<Arc<OptionalSecurity>>,
     seeds: Seeds,
     checks: Arc<Semaphore>,
     limit: Arc<Mutex<LoginLimit>>,
@@ -83,8 +95,10 @@ pub struct Authenticator {
 
 impl Authenticator {
     pub fn new(setup: &Setup, security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
+        let optional = OptionalSecurity::of(HTTP_OPTIONAL_KEY, &setup.layers, &setup.config, &security);
         Authenticator::with_listeners(
             ClientListeners::new(&setup.config, &setup.layers, &security),
+            optional,
             security,
             seeds,
         )
@@ -92,6 +106,7 @@ impl Authenticator {
 
     fn with_listeners(
         client_listeners: ClientListeners,
+        optional: Option<OptionalSecurity>,
         security: Arc<NodeSecurity>,
         seeds: Seeds,
     ) -> Arc<Authenticator> {
@@ -100,6 +115,7 @@ impl Authenticator {
             client_listeners: Arc::new(client_listeners),
             security,
             listener_name: LISTENER_NAME,
+            optional: optional.map(Arc::new),
             seeds,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             limit,
@@ -109,12 +125,22 @@ impl Authenticator {
 
     /// The authenticator of another listener. It shares the limits, so that a second port allows no additional guesses.
     #[cfg(feature = "schema-registry")]
-    pub(super) fn for_listener(&self, listener_name: &'static str) -> Arc<Authenticator> {
-        Arc::new(Authenticator { listener_name, ..self.clone() })
+    pub(super) fn for_listener(
+        &self,
+        listener_name: &'static str,
+        optional: Option<OptionalSecurity>,
+    ) -> Arc<Authenticator> {
+        Arc::new(Authenticator { listener_name, optional: optional.map(Arc::new), ..self.clone() })
     }
 
     pub(super) fn listener(&self) -> Option<&ListenerSecurity> {
         self.security.listeners.get(self.listener_name)
+    }
+
+    /// The principal of a client that has not logged in, if the listener's security is optional.
+    pub(super) fn admit_without_login(&self, peer: SocketAddr) -> Option<Principal> {
+        self.optional.as_ref()?.report(peer.ip(), "a login");
+        Some(Principal::user("ANONYMOUS"))
     }
 
     /// Checks the Basic or Bearer credentials of an `Authorization` header.
@@ -140,17 +166,24 @@ impl Authenticator {
         Ok(self.log_in(peer, entrance, servers, credential).await?.principal)
     }
 
-    /// Runs the TLS handshake if the listener has TLS, and returns the client's certificate.
-    pub(super) async fn accept(
-        &self,
-        conn: Box<dyn Conn>,
-    ) -> io::Result<(Box<dyn Conn>, Option<ClientCertificate>)> {
-        let Some(tls) = self.listener().and_then(|it| it.tls.as_deref()) else { return Ok((conn, None)) };
+    /// Runs the TLS handshake if the listener has TLS.
+    pub(super) async fn accept(&self, mut conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Handshake)> {
+        let Some(tls) = self.listener().and_then(|it| it.tls.as_deref()) else {
+            return Ok((conn, Handshake::default()));
+        };
+        if let Some(optional) = &self.optional {
+            let is_tls;
+            (conn, is_tls) = optional_tls::detect(conn).await?;
+            if !is_tls {
+                optional.report(conn.peer_addr()?.ip(), "TLS");
+                return Ok((conn, Handshake { certificate: None, skips_tls: true }));
+            }
+        }
         let (peer, others) = (conn.peer_addr()?, self.client_listeners.trusted_by(tls));
         let accepted = tls.accept_for(conn, &others).await.and_then(|(conn, certificate)| {
             let admitted = certificate.as_ref().map_or(Ok(()), |it| self.admit(peer, tls, it));
             admitted.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
-            Ok((conn, certificate))
+            Ok((conn, Handshake { certificate, skips_tls: false }))
         });
         // Health checks open the port only to see whether it listens.
         accepted.inspect_err(|error| {
@@ -315,7 +348,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn tokens_use_neither_the_turns_nor_the_attempts_of_passwords() {
         let authenticator =
-            Authenticator::with_listeners(ClientListeners::default(), Arc::default(), Seeds::os());
+            Authenticator::with_listeners(ClientListeners::default(), None, Arc::default(), Seeds::os());
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
         let is_limited = async |credential: Credential<'_>| {
             let login = timeout(2 * FAILURE_DELAY, authenticator.log_in(peer, "test", &[], credential)).await;

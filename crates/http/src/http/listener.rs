@@ -18,13 +18,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::access::Client;
+use super::authenticator::Handshake;
 use super::first_head::{self, HEAD_BYTES_MAX, HeadBudget, HeadCharge, Rewound};
 use super::{Authenticator, TrustedProxies};
 use crate::config::http::HttpEndpoint;
 use crate::env::http_io::HttpTimer;
 use crate::env::net::BoxFuture;
 use crate::env::{Conn, Env, Listener};
-use crate::security::tls::ClientCertificate;
 
 /// For the TLS handshake, and for the headers of each request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -107,10 +107,9 @@ async fn serve(
     let (peer, evicted) = (conn.peer_addr()?, Arc::clone(&charge.evicted));
     // The boxes keep the state of the handshake and of hyper out of a connection that waits for its first head.
     let serving = async move {
-        let (conn, certificate) =
-            Box::pin(timeout(HEAD_TIMEOUT, service.authenticator.accept(conn))).await??;
+        let (conn, handshake) = Box::pin(timeout(HEAD_TIMEOUT, service.authenticator.accept(conn))).await??;
         let conn = timeout(HEAD_TIMEOUT, first_head::read(conn, &mut charge)).await??;
-        Box::pin(serve_requests(conn, peer, certificate, service, proxies, charge)).await
+        Box::pin(serve_requests(conn, peer, handshake, service, proxies, charge)).await
     };
     tokio::select! {
         biased;
@@ -122,7 +121,7 @@ async fn serve(
 async fn serve_requests(
     conn: Rewound,
     peer: SocketAddr,
-    certificate: Option<ClientCertificate>,
+    Handshake { certificate, skips_tls }: Handshake,
     service: Arc<HttpService>,
     proxies: Arc<TrustedProxies>,
     charge: HeadCharge,
@@ -130,7 +129,7 @@ async fn serve_requests(
     let charge = Mutex::new(Some(Arc::new(charge)));
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         let certificate = certificate.as_ref().and_then(|it| service.authenticator.identify(it));
-        let client = Client { peer: proxies.client_of(peer, request.headers()), certificate };
+        let client = Client { peer: proxies.client_of(peer, request.headers()), certificate, skips_tls };
         if let Some(charge) = charge.lock().take() {
             request.extensions_mut().insert(charge);
         }

@@ -12,6 +12,8 @@ mod first_head;
 mod listener;
 mod login_limit;
 mod login_methods;
+mod optional_security;
+mod optional_tls;
 mod proxies;
 #[cfg(feature = "schema-registry")]
 mod registry_body;

@@ -19,6 +19,7 @@ use super::first_head::HeadCharge;
 use super::listener::HttpService;
 use super::login_limit::ATTEMPT_INTERVAL;
 use super::login_methods::{LoginMethods, requires_login};
+use super::optional_security::OptionalSecurity;
 use super::registry_body::{self, SMALL_BODY_BYTES};
 use super::shared_bytes::{Owner, SharedBytes};
 use super::unsent::Unsent;
@@ -29,6 +30,7 @@ use crate::schema_registry::state::RegistryError;
 use crate::security::Principal;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const OPTIONAL_KEY: &str = "schema.registry.security.optional";
 const CONNECTIONS_MAX: usize = 4096;
 /// When more serializers start at once, the later ones wait instead of closing the connections of the earlier ones.
 const EVICTION_AGE_MIN: Duration = Duration::from_secs(5);
@@ -62,10 +64,12 @@ pub fn registry_service(
     authenticator: &Authenticator,
     settings: RegistryListenerSettings,
 ) -> HttpService {
+    let optional =
+        OptionalSecurity::of(OPTIONAL_KEY, &broker.layers.load(), &broker.config, &authenticator.security);
     let server = Arc::new(RegistryServer {
         broker: Arc::clone(broker),
         services: Arc::clone(services),
-        authenticator: authenticator.for_listener(LISTENER_NAME),
+        authenticator: authenticator.for_listener(LISTENER_NAME, optional),
         settings,
         request_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
         unsent_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
@@ -119,8 +123,9 @@ impl RegistryServer {
             .services
             .schema_registry()
             .ok_or_else(|| RegistryError::new(503, "The broker is starting"))?;
+        let (principal, has_logged_in) = self.authenticate(client, &head.headers).await?;
         let caller = Caller {
-            principal: self.authenticate(client, &head.headers).await?,
+            principal,
             security: Arc::clone(&self.authenticator.security),
             address: client.peer.ip().to_canonical(),
             api_key: -1,
@@ -128,7 +133,6 @@ impl RegistryServer {
             client_id: "".into(),
         };
         head.extensions.remove::<Arc<HeadCharge>>();
-        let has_logged_in = requires_login(&self.broker, &self.authenticator);
         let owner = owner.insert(has_logged_in.then(|| Arc::clone(caller.principal.text())));
         let (body, _reservation) = registry_body::read(body, &self.request_bytes, owner).await?;
         let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
@@ -167,11 +171,27 @@ impl RegistryServer {
         Ok(())
     }
 
-    async fn authenticate(&self, client: &Client, headers: &HeaderMap) -> Result<Principal, RegistryError> {
+    /// Returns the client's principal, and whether it has logged in.
+    async fn authenticate(
+        &self,
+        client: &Client,
+        headers: &HeaderMap,
+    ) -> Result<(Principal, bool), RegistryError> {
         if !requires_login(&self.broker, &self.authenticator) {
-            return Ok(client.principal_without_login().unwrap_or_else(|| Principal::user("ANONYMOUS")));
+            return Ok((
+                client.principal_without_login().unwrap_or_else(|| Principal::user("ANONYMOUS")),
+                false,
+            ));
         }
-        if !self.settings.accepts_remote_login && !is_local(client.peer.ip(), headers) {
+        match self.log_in(client, headers).await {
+            Ok(principal) => Ok((principal, true)),
+            // An open registry ignores credentials, so its clients may have wrong ones.
+            Err(error) => Ok((self.authenticator.admit_without_login(client.peer).ok_or(error)?, false)),
+        }
+    }
+
+    async fn log_in(&self, client: &Client, headers: &HeaderMap) -> Result<Principal, RegistryError> {
+        if (!self.settings.accepts_remote_login || client.skips_tls) && !is_local(client.peer.ip(), headers) {
             return Err(RegistryError::new(403, NEEDS_TLS));
         }
         let methods = LoginMethods::of(&self.broker, &self.authenticator, client);

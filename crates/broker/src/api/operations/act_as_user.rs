@@ -11,6 +11,9 @@ use crate::schema::messages::act_as_user::{ActAsUserRequest, ActAsUserResponse};
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 use crate::types::ErrorCode;
 
+/// Lets the console serve users without a login while the node [has an open listener](has_open_listener).
+pub const HTTP_OPTIONAL_KEY: &str = "http.security.optional";
+
 /// Key 10026.
 pub(crate) struct ActAsUser;
 
@@ -28,7 +31,9 @@ impl Api for ActAsUser {
 fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCode> {
     let (own, config) = (&cx.connection, &cx.broker.config);
     // While a cluster is being secured, the console of a node that is still open must not get around this broker's authentication.
-    if !request.has_logged_in && is_secured(config, cx.security()) {
+    let is_optional =
+        || cx.broker.layers.load().boolean(HTTP_OPTIONAL_KEY) && has_open_listener(config, cx.security());
+    if !request.has_logged_in && is_secured(config, cx.security()) && !is_optional() {
         return Err(ErrorCode::SaslAuthenticationFailed);
     }
     if !request.principal.contains(':') {
@@ -52,6 +57,14 @@ pub fn is_secured(config: &BrokerConfig, security: &NodeSecurity) -> bool {
     let mut listeners =
         config.broker_listeners.iter().filter_map(|it| security.listeners.get(it.listener.as_str()));
     security.authorizer.is_some() || listeners.any(requires_authentication)
+}
+
+/// True if a client without credentials may do everything: the node has no authorizer, and a listener that requires no authentication.
+/// The controller listeners count only on a node that has no others.
+pub fn has_open_listener(config: &BrokerConfig, security: &NodeSecurity) -> bool {
+    let endpoints = if config.is_broker { &config.broker_listeners } else { &config.listeners };
+    let mut listeners = endpoints.iter().filter_map(|it| security.listeners.get(it.listener.as_str()));
+    security.authorizer.is_none() && listeners.any(|it| !requires_authentication(it))
 }
 
 pub fn requires_authentication(listener: &ListenerSecurity) -> bool {

@@ -114,6 +114,7 @@ impl Console {
             return visit.log_in(body).await;
         }
         match visit.session() {
+            None if !is_logout && visit.is_admitted_without_login() => visit.open_page(None, body).await,
             None => Ok(visit.ask_to_log_in()),
             Some(session) if is_logout => visit.log_out(&session, body).await,
             Some(session) => visit.open_page(Some(&session), body).await,
@@ -161,6 +162,12 @@ impl Visit<'_> {
                       KAFKA_HTTP_CONSOLE_ALLOW_REMOTE=true, with the port published on 127.0.0.1 only). With that setting, \
                       any client of this port can read and change everything.";
         Err(Rejection::new(StatusCode::FORBIDDEN, "The console is local only", detail))
+    }
+
+    /// Optional security admits the browsers that the console of an open cluster serves, and no others.
+    fn is_admitted_without_login(&self) -> bool {
+        self.check_may_be_anonymous().is_ok()
+            && self.console.authenticator.admit_without_login(self.client.peer).is_some()
     }
 
     /// `session` is `None` if the console requires no login.

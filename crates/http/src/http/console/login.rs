@@ -139,7 +139,9 @@ impl Visit<'_> {
 
     /// True if credentials and session ids may be sent over this connection.
     fn is_confidential(&self) -> bool {
-        self.console.has_tls || self.is_local() || self.console.settings.allows_plaintext_login
+        (self.console.has_tls && !self.client.skips_tls)
+            || self.is_local()
+            || self.console.settings.allows_plaintext_login
     }
 
     fn methods(&self) -> LoginMethods {
