@@ -179,6 +179,9 @@ class Services:
             # Each partition has another leader, so the page needs the other brokers.
             page = browser.get(f"/console/topic/records?topic={topic}")
             assert page.status == 200 and "does not serve the console" not in page.text, page.text
+        # The documented rolling restart waits for this.
+        admin = basic("admin", "admin-password") if self.user else {}
+        until("the cluster is healthy", lambda: self.browser(self.cluster.node(1)).get("/health/cluster", admin).status == 200)
         until("every partition uploads a segment", lambda: len(self.segments(topic) - uploaded) == 4)
 
     def assert_closed(self):
