@@ -18,10 +18,12 @@ mod controller_gate;
 pub mod data;
 mod errors;
 mod forwarding;
+mod freshness;
 pub mod groups;
 pub mod internal_topics;
 mod large_json;
 mod large_requests;
+mod membership;
 pub(crate) mod memory_gauge;
 mod mutation_quota;
 pub mod operations;
@@ -31,6 +33,7 @@ pub mod registry;
 pub(crate) mod rejections;
 mod request;
 mod response;
+mod services;
 pub(crate) mod session;
 pub mod share;
 mod signs_of_life;
@@ -57,6 +60,7 @@ pub use large_requests::LargeRequests;
 pub use producer_ids::ProducerIdStock;
 pub use request::{Broker, ConnectionInfo, ListenerInfo, RequestContext};
 pub use response::{Part, Response};
+pub use services::Services;
 pub use signs_of_life::{SignOfLife, connection_ended};
 
 use crate::schema::text;
@@ -70,7 +74,8 @@ pub enum On {
     Both,
     /// On listeners of the controller.
     Controller,
-    /// On the listener that brokers use among themselves, `inter.broker.listener.name`.
+    /// On the listener that brokers use among themselves, `inter.broker.listener.name`, and to nodes that prove their
+    /// membership on another listener of the broker.
     InterBroker,
 }
 
@@ -95,6 +100,12 @@ pub trait Api: 'static {
     /// True if a request with the correlation id [`ONE_WAY_ID`] gets no response.
     #[doc(hidden)]
     const MAY_BE_ONE_WAY: bool = false;
+
+    /// True if the response is taken from the broker's copy of the cluster metadata. `api::freshness` then guards the request.
+    #[doc(hidden)]
+    fn reads_metadata(_request: &Self::Request) -> bool {
+        false
+    }
 
     /// True if the client had better ask another broker next time: its connection is closed after the answer.
     fn sends_away(_cx: &RequestContext) -> bool {
@@ -153,6 +164,9 @@ impl<A: Api> Served for A {
 }
 
 async fn answer<A: Api>(cx: &RequestContext, request: A::Request) -> Option<Response> {
+    if A::reads_metadata(&request) && !Box::pin(cx.admit_metadata_read()).await {
+        return Some(Response::nothing().and_close());
+    }
     let response = A::handle(cx, request).await;
     if A::MAY_BE_ONE_WAY && cx.correlation_id == ONE_WAY_ID {
         return Some(Response::nothing());

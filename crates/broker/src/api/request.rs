@@ -14,10 +14,12 @@ use super::On;
 use super::RateLimit;
 use super::answer_budget::AnswerBudget;
 use super::data::RefusedBatches;
+use super::freshness::MetadataSeen;
 use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
 use super::memory_gauge::MemoryGauge;
 use super::producer_ids::ProducerIdStock;
+use super::services::Services;
 use super::session::Session;
 use super::signs_of_life::SignOfLife;
 use super::stats::{ConnectionStats, RequestKind};
@@ -34,15 +36,12 @@ use crate::coordinator::share::ShareShard;
 use crate::coordinator::txn::TxnShard;
 use crate::env::{Clock, Tasks};
 use crate::metadata::{FeatureRange, MetadataImage};
-use crate::mirror::Mirroring;
 use crate::quorum::Quorum;
 use crate::replica::{FetchWaiter, ReplicaManager, ShardedSessions};
-#[cfg(feature = "schema-registry")]
-use crate::schema_registry::SchemaRegistry;
 use crate::security::{NodeSecurity, Principal};
 use crate::share_partition::SharePartitions;
 use crate::telemetry::Repeats;
-use crate::types::NodeId;
+use crate::types::{NodeId, PartitionIndex, TopicId};
 use crate::wire::header::RequestHeader;
 
 /// How long an answer to who leads what waits at most for news that this broker is taking in.
@@ -97,6 +96,8 @@ pub struct ConnectionInfo {
     pub has_share_sessions: AtomicBool,
     /// What the node enforces.
     pub(crate) security: Arc<NodeSecurity>,
+    /// What the node runs on top of its broker.
+    pub(crate) services: Arc<Services>,
     /// `None` unless the listener uses SASL.
     pub(crate) session: Option<Box<Session>>,
     /// Set once the client has authenticated. Re-authentication cannot change it.
@@ -106,6 +107,8 @@ pub struct ConnectionInfo {
     pub(crate) successor: OnceLock<Arc<ConnectionInfo>>,
     /// True if the console of a node has opened the connection for one of its users.
     pub(crate) is_console_user: bool,
+    /// See [`ConnectionInfo::is_inter_broker`].
+    pub(super) has_proven_membership: AtomicBool,
     /// The principal of a client that has not authenticated.
     anonymous: Principal,
     /// The effects of client quotas.
@@ -130,6 +133,7 @@ pub struct ConnectionInfo {
     pub(super) forwarded_deadline: Option<Instant>,
     /// True once a request met no active controller here.
     met_no_controller: AtomicBool,
+    pub(super) metadata_seen: Mutex<MetadataSeen>,
     /// True once it was told what may be old.
     told_old: AtomicBool,
 }
@@ -137,23 +141,26 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// A connection that has just come in.
     pub fn new(listener: Arc<ListenerInfo>, peer: SocketAddr) -> ConnectionInfo {
-        ConnectionInfo::secured(listener, peer, Arc::default())
+        ConnectionInfo::secured(listener, peer, Arc::default(), Arc::default())
     }
 
-    /// A new connection whose requests are subject to `security`.
+    /// A new connection whose requests are subject to `security`, and can use `services`.
     #[doc(hidden)]
     pub fn secured(
         listener: Arc<ListenerInfo>,
         peer: SocketAddr,
         security: Arc<NodeSecurity>,
+        services: Arc<Services>,
     ) -> ConnectionInfo {
         let sasl = security.listeners.get(&listener.name).and_then(|listener| listener.sasl.clone());
         ConnectionInfo {
             session: sasl.map(|server| Box::new(Session::new(server))),
             security,
+            services,
             authenticated: OnceLock::new(),
             successor: OnceLock::new(),
             is_console_user: false,
+            has_proven_membership: AtomicBool::new(false),
             anonymous: Principal::new(Arc::clone(&listener.principal)),
             listener,
             peer,
@@ -172,6 +179,7 @@ impl ConnectionInfo {
             met_no_controller: AtomicBool::new(false),
             response_memory: OnceLock::new(),
             holds_scarce_memory: AtomicBool::new(false),
+            metadata_seen: Mutex::default(),
             told_old: AtomicBool::new(false),
         }
     }
@@ -179,7 +187,8 @@ impl ConnectionInfo {
     /// What takes the connection's place for one request that a broker has passed on: `principal` sent it, from `address`.
     pub(super) fn of_forwarded(&self, principal: Principal, address: IpAddr) -> ConnectionInfo {
         let (listener, security) = (Arc::clone(&self.listener), Arc::clone(&self.security));
-        let mut connection = ConnectionInfo::secured(listener, SocketAddr::new(address, 0), security);
+        let (peer, services) = (SocketAddr::new(address, 0), Arc::clone(&self.services));
+        let mut connection = ConnectionInfo::secured(listener, peer, security, services);
         connection.authenticated = OnceLock::from(principal);
         connection.session = None;
         connection.is_forwarded = true;
@@ -190,6 +199,7 @@ impl ConnectionInfo {
     #[doc(hidden)]
     pub fn of_console_user(
         security: Arc<NodeSecurity>,
+        services: Arc<Services>,
         listener: &str,
         principal: Principal,
         address: IpAddr,
@@ -202,7 +212,7 @@ impl ConnectionInfo {
             principal: Arc::clone(principal.text()),
         };
         let mut connection =
-            ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security);
+            ConnectionInfo::secured(Arc::new(listener), SocketAddr::new(address, 0), security, services);
         connection.authenticated = OnceLock::from(principal);
         connection.session = None;
         connection.is_console_user = true;
@@ -320,30 +330,9 @@ impl Broker {
         self.metadata.load_full()
     }
 
-    /// The mirroring service. A node without the broker role has none.
-    #[doc(hidden)]
-    pub fn mirroring(&self) -> Option<&Arc<Mirroring>> {
-        self.producer_ids.mirroring.get()
-    }
-
-    /// Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn set_mirroring(&self, mirroring: Arc<Mirroring>) {
-        self.producer_ids.mirroring.get_or_init(|| mirroring);
-    }
-
-    /// The schema registry. A node without the broker role has none.
-    #[cfg(feature = "schema-registry")]
-    #[doc(hidden)]
-    pub fn schema_registry(&self) -> Option<&Arc<SchemaRegistry>> {
-        self.producer_ids.schema_registry.get()
-    }
-
-    /// Only the first call has an effect.
-    #[cfg(feature = "schema-registry")]
-    #[doc(hidden)]
-    pub fn set_schema_registry(&self, registry: Arc<SchemaRegistry>) {
-        self.producer_ids.schema_registry.get_or_init(|| registry);
+    /// False if `leader` is this broker, and it may have been replaced without knowing it.
+    pub(super) fn may_name_leader(&self, topic: TopicId, index: PartitionIndex, leader: NodeId) -> bool {
+        leader != self.config.node_id || self.replicas.check_lease_by_id(topic, index).is_ok()
     }
 
     /// A broker that clients can be sent to: this one if it is up, or any other.
@@ -408,6 +397,10 @@ impl RequestContext {
             cost: 0,
             budget: None,
         }
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        &self.connection.services
     }
 
     /// On whose behalf it is asked.

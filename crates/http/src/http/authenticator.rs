@@ -8,12 +8,16 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use base64::Engine as _;
 use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::LISTENER_NAME;
 use super::client_listeners::{CertificateIdentity, ClientListeners};
-use super::login_limit::{LoginLimit, LoginSource};
+use super::login_limit::{Fingerprint, LoginLimit, LoginSource};
+use super::optional_security::OptionalSecurity;
+use super::optional_tls;
+use crate::api::operations::act_as_user::HTTP_OPTIONAL_KEY;
 use crate::config::Setup;
 use crate::env::{Conn, Seeds};
 use crate::security::audit::AuthenticationEvent;
@@ -50,6 +54,16 @@ impl<'a> Credential<'a> {
             Credential::Unusable(_) => "",
         }
     }
+
+    /// `None` unless it is a password.
+    fn fingerprint(self, servers: &[Arc<SaslServer>]) -> Option<Fingerprint> {
+        let Credential::Password { user, password } = self else { return None };
+        let mut digest = Sha256::new();
+        for server in servers {
+            digest.update(server.password_fingerprint(user, password));
+        }
+        Some(digest.finalize().into())
+    }
 }
 
 pub(super) enum LoginError {
@@ -58,11 +72,20 @@ pub(super) enum LoginError {
     Limited,
 }
 
+/// What the handshake of a connection has established.
+#[derive(Default)]
+pub(super) struct Handshake {
+    pub(super) certificate: Option<ClientCertificate>,
+    /// True if the listener has TLS, but it is optional and the client speaks plain HTTP.
+    pub(super) skips_tls: bool,
+}
+
 #[derive(Clone)]
 pub struct Authenticator {
     pub(super) security: Arc<NodeSecurity>,
     pub(super) listener_name: &'static str,
     pub(super) client_listeners: Arc<ClientListeners>,
+    pub(super) optional: Option<Arc<OptionalSecurity>>,
     seeds: Seeds,
     checks: Arc<Semaphore>,
     limit: Arc<Mutex<LoginLimit>>,
@@ -72,8 +95,10 @@ pub struct Authenticator {
 
 impl Authenticator {
     pub fn new(setup: &Setup, security: Arc<NodeSecurity>, seeds: Seeds) -> Arc<Authenticator> {
+        let optional = OptionalSecurity::of(HTTP_OPTIONAL_KEY, &setup.layers, &setup.config, &security);
         Authenticator::with_listeners(
             ClientListeners::new(&setup.config, &setup.layers, &security),
+            optional,
             security,
             seeds,
         )
@@ -81,6 +106,7 @@ impl Authenticator {
 
     fn with_listeners(
         client_listeners: ClientListeners,
+        optional: Option<OptionalSecurity>,
         security: Arc<NodeSecurity>,
         seeds: Seeds,
     ) -> Arc<Authenticator> {
@@ -89,6 +115,7 @@ impl Authenticator {
             client_listeners: Arc::new(client_listeners),
             security,
             listener_name: LISTENER_NAME,
+            optional: optional.map(Arc::new),
             seeds,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             limit,
@@ -98,12 +125,22 @@ impl Authenticator {
 
     /// The authenticator of another listener. It shares the limits, so that a second port allows no additional guesses.
     #[cfg(feature = "schema-registry")]
-    pub(super) fn for_listener(&self, listener_name: &'static str) -> Arc<Authenticator> {
-        Arc::new(Authenticator { listener_name, ..self.clone() })
+    pub(super) fn for_listener(
+        &self,
+        listener_name: &'static str,
+        optional: Option<OptionalSecurity>,
+    ) -> Arc<Authenticator> {
+        Arc::new(Authenticator { listener_name, optional: optional.map(Arc::new), ..self.clone() })
     }
 
     pub(super) fn listener(&self) -> Option<&ListenerSecurity> {
         self.security.listeners.get(self.listener_name)
+    }
+
+    /// The principal of a client that has not logged in, if the listener's security is optional.
+    pub(super) fn admit_without_login(&self, peer: SocketAddr) -> Option<Principal> {
+        self.optional.as_ref()?.report(peer.ip(), "a login");
+        Some(Principal::user("ANONYMOUS"))
     }
 
     /// Checks the Basic or Bearer credentials of an `Authorization` header.
@@ -129,17 +166,24 @@ impl Authenticator {
         Ok(self.log_in(peer, entrance, servers, credential).await?.principal)
     }
 
-    /// Runs the TLS handshake if the listener has TLS, and returns the client's certificate.
-    pub(super) async fn accept(
-        &self,
-        conn: Box<dyn Conn>,
-    ) -> io::Result<(Box<dyn Conn>, Option<ClientCertificate>)> {
-        let Some(tls) = self.listener().and_then(|it| it.tls.as_deref()) else { return Ok((conn, None)) };
+    /// Runs the TLS handshake if the listener has TLS.
+    pub(super) async fn accept(&self, mut conn: Box<dyn Conn>) -> io::Result<(Box<dyn Conn>, Handshake)> {
+        let Some(tls) = self.listener().and_then(|it| it.tls.as_deref()) else {
+            return Ok((conn, Handshake::default()));
+        };
+        if let Some(optional) = &self.optional {
+            let is_tls;
+            (conn, is_tls) = optional_tls::detect(conn).await?;
+            if !is_tls {
+                optional.report(conn.peer_addr()?.ip(), "TLS");
+                return Ok((conn, Handshake { certificate: None, skips_tls: true }));
+            }
+        }
         let (peer, others) = (conn.peer_addr()?, self.client_listeners.trusted_by(tls));
         let accepted = tls.accept_for(conn, &others).await.and_then(|(conn, certificate)| {
             let admitted = certificate.as_ref().map_or(Ok(()), |it| self.admit(peer, tls, it));
             admitted.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
-            Ok((conn, certificate))
+            Ok((conn, Handshake { certificate, skips_tls: false }))
         });
         // Health checks open the port only to see whether it listens.
         accepted.inspect_err(|error| {
@@ -194,7 +238,6 @@ impl Authenticator {
         credential: Credential<'_>,
     ) -> Result<Login, LoginError> {
         let source = LoginSource::new(peer.ip(), credential.account());
-        let not_checked = || Err("not checked, because too many logins have failed".to_owned());
         let (checked, is_limited, _turn) = if matches!(credential, Credential::Token(_)) {
             // A token takes no turn, because its check may wait for a key server that hangs. A signature cannot be guessed, so a valid
             // token passes whatever has failed before.
@@ -204,14 +247,9 @@ impl Authenticator {
         } else {
             // Requests that wait here hold no attempt, so many valid ones at once do not reach the limit.
             let turn = self.checks.acquire().await.map_err(|_| LoginError::Limited)?;
-            let attempt = self.limit.lock().take_attempt(source);
-            match attempt {
-                Some(attempt) => {
-                    let checked = self.check(servers, credential).await;
-                    (checked.inspect(|_| self.limit.lock().refund(&attempt)), false, Some(turn))
-                }
-                None => (not_checked(), true, None),
-            }
+            let (checked, is_limited, is_new) = self.check_within_limit(source, servers, credential).await;
+            // Only a guess keeps its turn during the delay, so that stale clients do not slow down the others.
+            (checked, is_limited, is_new.then_some(turn))
         };
         let why = match checked {
             Ok(login) => {
@@ -226,6 +264,38 @@ impl Authenticator {
         }
         sleep(FAILURE_DELAY).await;
         Err(if is_limited { LoginError::Limited } else { LoginError::Rejected })
+    }
+
+    /// Returns the outcome, whether the client is limited, and whether the credential was checked.
+    async fn check_within_limit(
+        &self,
+        source: LoginSource,
+        servers: &[Arc<SaslServer>],
+        credential: Credential<'_>,
+    ) -> (Result<Login, String>, bool, bool) {
+        let password = credential.fingerprint(servers);
+        let attempt = {
+            let mut limit = self.limit.lock();
+            if password.is_some_and(|it| limit.has_failed(source, it)) {
+                return (
+                    Err("the same password has failed before".to_owned()),
+                    limit.count_repeat(source),
+                    false,
+                );
+            }
+            limit.take_attempt(source)
+        };
+        let Some(attempt) = attempt else {
+            return (Err("not checked, because too many logins have failed".to_owned()), true, false);
+        };
+        let checked = self.check(servers, credential).await;
+        if checked.is_ok() {
+            self.limit.lock().refund(&attempt);
+        } else if let Some(password) = password.filter(|it| credential.fingerprint(servers) == Some(*it)) {
+            // If the stored credential has changed meanwhile, it is unknown which one the password has failed against.
+            self.limit.lock().record_failure(source, password);
+        }
+        (checked, false, true)
     }
 
     async fn check(&self, servers: &[Arc<SaslServer>], credential: Credential<'_>) -> Result<Login, String> {
@@ -278,7 +348,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn tokens_use_neither_the_turns_nor_the_attempts_of_passwords() {
         let authenticator =
-            Authenticator::with_listeners(ClientListeners::default(), Arc::default(), Seeds::os());
+            Authenticator::with_listeners(ClientListeners::default(), None, Arc::default(), Seeds::os());
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
         let is_limited = async |credential: Credential<'_>| {
             let login = timeout(2 * FAILURE_DELAY, authenticator.log_in(peer, "test", &[], credential)).await;

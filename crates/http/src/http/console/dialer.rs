@@ -13,7 +13,7 @@ use super::{Backend, Console};
 use crate::admin::{Address, AdminClient, AdminError, Dialed, Dialer, Target};
 use crate::api::ConnectionInfo;
 use crate::api::stats::ConnectionStats;
-use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode};
+use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode, MembershipProof};
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Conn;
 use crate::env::net::BoxFuture;
@@ -135,8 +135,14 @@ impl UserDialer {
 
     fn connect_here(&self, listener: &str) -> Connection {
         let (security, user) = (Arc::clone(&self.monitor.security), &self.user);
-        let mut info =
-            ConnectionInfo::of_console_user(security, listener, user.principal.clone(), user.address);
+        let services = Arc::clone(&self.monitor.services);
+        let mut info = ConnectionInfo::of_console_user(
+            security,
+            services,
+            listener,
+            user.principal.clone(),
+            user.address,
+        );
         info.stats = Some(Arc::new(ConnectionStats::new(&self.monitor.requests, &LISTENER_NAME.into())));
         self.connection(connect_in_process(&self.backend.broker, &self.backend.connections, info))
     }
@@ -168,6 +174,7 @@ impl UserDialer {
             node_id: Some(id),
             host: &endpoint.host,
             port: endpoint.port,
+            proof: MembershipProof::new(image, id, &endpoint.listener),
         };
         let verified = expected.verify(&connection, &broker.repeats, Instant::now() + CONNECT_TIMEOUT).await;
         verified.map_err(|error| unreachable(&error))?;
@@ -188,8 +195,8 @@ impl UserDialer {
             }
             Ok(other) => other.name(),
             Err(CallError::Lost(_)) => {
-                "it closed the connection, as a release without the console does. Finish the upgrade, and check that all nodes have \
-                 the same inter.broker.listener.name"
+                "it closed the connection, as an older release does if it has no console or another inter.broker.listener.name. \
+                 Finish the upgrade"
             }
             Err(error) => return Err(unreachable(&error)),
         };

@@ -42,6 +42,9 @@ mod slow_cluster;
 #[path = "slow_disk_test.rs"]
 mod slow_disk;
 
+#[path = "stale_metadata_test.rs"]
+mod stale_metadata;
+
 #[path = "tiered_test.rs"]
 mod tiered;
 
