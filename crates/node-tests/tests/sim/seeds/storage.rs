@@ -114,32 +114,48 @@ fn a_seed_always_gives_the_same_trace() {
     assert_ne!(trace(5), trace(6));
 }
 
+/// Three times: a sync fails, the process restarts, and later the power fails.
+fn run_with_failed_syncs(mut world: World, seed: u64) -> Result<(), String> {
+    let mut rng = Rng::new(seed);
+    for life in 0..6 {
+        let fails = life % 2 == 0;
+        let live = |world: &mut World, after: u64| -> Result<(), Stop> {
+            world.open()?;
+            world.check()?;
+            if fails {
+                let path_contains = String::new();
+                world.disk().inject(Fault { path_contains, call: Call::Sync, after, times: 1 });
+            }
+            (0..50).try_for_each(|_| world.step())
+        };
+        match live(&mut world, rng.below(30)) {
+            Ok(()) => {}
+            Err(Stop::Disk) if fails => {}
+            Err(stop) => return Err(format!("seed {seed}, life {life}: {stop:?}")),
+        }
+        world.disk().heal();
+        if fails { world.kill() } else { world.crash(&mut rng) }
+    }
+    Ok(())
+}
+
 #[test]
 fn logs_survive_a_failed_fsync_a_restart_and_a_later_power_loss() {
     for seed in varied(0..600) {
         let options = Options::from_seed(seed);
-        let mut world = if seed % 2000 < 300 { World::new(options) } else { World::with_journal(options) };
-        let mut rng = Rng::new(seed);
-        for life in 0..6 {
-            let fails = life % 2 == 0;
-            let live = |world: &mut World, after: u64| -> Result<(), Stop> {
-                world.open()?;
-                world.check()?;
-                if fails {
-                    let path_contains = String::new();
-                    world.disk().inject(Fault { path_contains, call: Call::Sync, after, times: 1 });
-                }
-                (0..50).try_for_each(|_| world.step())
-            };
-            match live(&mut world, rng.below(30)) {
-                Ok(()) => {}
-                Err(Stop::Disk) if fails => {}
-                Err(stop) => panic!("seed {seed}, life {life}: {stop:?}"),
-            }
-            world.disk().heal();
-            if fails { world.kill() } else { world.crash(&mut rng) }
-        }
+        let world = if seed % 2000 < 300 { World::new(options) } else { World::with_journal(options) };
+        run_with_failed_syncs(world, seed).unwrap();
     }
+}
+
+#[test]
+fn a_rewrite_that_leaves_the_failed_pages_cached_is_found() {
+    let is_found = |seed| {
+        let world = World::new(Options::from_seed(seed));
+        world.disk().set_pages_pinned(true);
+        run_with_failed_syncs(world, seed).is_err()
+    };
+    assert!((0..100).any(is_found));
 }
 
 #[test]
