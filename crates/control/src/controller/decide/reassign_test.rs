@@ -373,5 +373,5 @@ fn a_replica_that_is_being_added_does_not_make_another_one_eligible() {
     cluster.reassign(Some(&[2, 3])).unwrap();
     cluster.alter_isr("t", 0, &[1, 2]).unwrap();
     cluster.alter_isr("t", 0, &[1]).unwrap();
-    assert_eq!(*cluster.partition().elr, [], "the leader goes on acknowledging without broker 2");
+    assert!(cluster.partition().elr.is_empty(), "the leader goes on acknowledging without broker 2");
 }
