@@ -10,6 +10,10 @@ use hyper::{Request, StatusCode};
 
 use super::net::BoxFuture;
 
+/// What `security::tls` builds and explains. The HTTP clients only pass these on.
+pub(crate) type TlsConfig = rustls::ClientConfig;
+pub(super) type TlsError = rustls::Error;
+
 /// The limits and TLS settings of a client.
 pub struct HttpClientOptions {
     /// For `https:` servers and proxies.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::http_client::TlsConfig;
 use super::net::BoxFuture;
 use crate::types::Ms;
 
@@ -47,7 +48,7 @@ pub struct Bucket {
     /// Options from the configuration, which override `defaults` and earlier entries. An unknown name is an error.
     pub options: Vec<(String, String)>,
     /// Set before a client is created. The wrapper keeps this public type unwind-safe.
-    tls: Option<Arc<AssertUnwindSafe<rustls::ClientConfig>>>,
+    tls: Option<Arc<AssertUnwindSafe<TlsConfig>>>,
 }
 
 impl Bucket {
@@ -65,11 +66,11 @@ impl Bucket {
         self.option(name).and_then(parse_flag).unwrap_or(false)
     }
 
-    pub(crate) fn set_tls(&mut self, tls: rustls::ClientConfig) {
+    pub(crate) fn set_tls(&mut self, tls: TlsConfig) {
         self.tls = Some(Arc::new(AssertUnwindSafe(tls)));
     }
 
-    pub(super) fn tls(&self) -> Option<&rustls::ClientConfig> {
+    pub(super) fn tls(&self) -> Option<&TlsConfig> {
         self.tls.as_deref().map(|tls| &tls.0)
     }
 }

@@ -21,7 +21,7 @@ use object_store::{Error, GetOptions, ObjectStoreExt as _, RetryConfig};
 use tokio::runtime::Runtime;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::http_client::tls_error;
+use super::http_client::{TlsError, tls_error};
 use super::object_store::{
     Bucket, CA_BUNDLE, ObjectInfo, ObjectStore, Provider, StoreFuture, UploadPart, short_name,
 };
@@ -44,7 +44,7 @@ struct CloudStore {
 #[error("{message}")]
 struct TlsFailure {
     message: String,
-    source: rustls::Error,
+    source: TlsError,
 }
 
 pub(super) fn connect(bucket: &Bucket) -> io::Result<Arc<dyn ObjectStore>> {

@@ -13,13 +13,14 @@ use object_store::{ClientConfigKey as Key, ClientOptions};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{ClientBuilder, NoProxy, Proxy};
 
+use super::http_client::TlsConfig;
 use super::object_store::parse_flag;
 
 type BuildError = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug)]
 pub(super) struct StoreConnector {
-    pub(super) tls: rustls::ClientConfig,
+    pub(super) tls: TlsConfig,
 }
 
 impl HttpConnector for StoreConnector {

@@ -24,6 +24,7 @@ struct Server {
 }
 
 impl Server {
+    #[allow(clippy::disallowed_methods)] // The server blocks, and is no part of a node.
     fn start(certificate: &str) -> Server {
         let config = Arc::clone(&context(&[node(certificate)], SERVER).configs.load().server);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
