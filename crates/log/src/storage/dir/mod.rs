@@ -4,7 +4,7 @@
 //!
 //! One [`LogDir`]: here its lock and the files that are to go; `condition` (failed, cordoned, full), `marks` (what the logs tell), `checkpoints`
 //! (the files that are written from that), `journaling` (commits and checkpoints of its journal), `synced_offsets` (how far
-//! its logs have been durable), `reserve` (the space that is held back for freeing space).
+//! its logs have been durable), `reserve` and `reserving` (the space that is held back for freeing space).
 
 mod bulk_sync;
 mod calls;
@@ -14,6 +14,7 @@ mod journaling;
 mod marks;
 mod news;
 mod reserve;
+mod reserving;
 mod synced_format;
 mod synced_offsets;
 
