@@ -97,7 +97,7 @@ impl Rig {
 #[test]
 fn a_coordinator_loads_after_its_leader_epoch_is_applied_late() {
     let rig = Rig::start(2, 1, &SETTINGS);
-    rig.create(1, CONSUMER_OFFSETS, &[vec![1, 2]], EVENTUALLY_TICKS);
+    rig.create(1, CONSUMER_OFFSETS, &[vec![1]], EVENTUALLY_TICKS);
     for topic in ["t", "old"] {
         rig.create(1, topic, &[vec![1]], EVENTUALLY_TICKS);
     }
@@ -107,11 +107,14 @@ fn a_coordinator_loads_after_its_leader_epoch_is_applied_late() {
     let before = leader_epoch();
 
     rig.hang_a_deletion("old");
-    let partition = ReassignablePartition::default().with_replicas(Some(vec![1.into()]));
-    let topic =
-        ReassignableTopic::default().with_name(name(CONSUMER_OFFSETS)).with_partitions(vec![partition]);
-    let reassign = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
-    assert_eq!(rig.send(1, 0, &reassign).wait(EVENTUALLY_TICKS).responses[0].partitions[0].error_code, 0);
+    // Cancelling a reassignment raises the leader epoch without any action of the leader.
+    for replicas in [Some(vec![1.into(), 2.into()]), None] {
+        let partition = ReassignablePartition::default().with_replicas(replicas);
+        let topic =
+            ReassignableTopic::default().with_name(name(CONSUMER_OFFSETS)).with_partitions(vec![partition]);
+        let reassign = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+        assert_eq!(rig.send(1, 0, &reassign).wait(EVENTUALLY_TICKS).responses[0].partitions[0].error_code, 0);
+    }
     within(EVENTUALLY_TICKS, "a new leader epoch", || (leader_epoch() > before).then_some(()));
     assert_eq!(rig.commit_offset(), ErrorCode::CoordinatorLoadInProgress.code());
     rig.hangs[&1].end();

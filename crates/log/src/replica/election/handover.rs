@@ -3,7 +3,8 @@
 //! A leader acknowledges `acks=1` before any follower has the records. If its successor began to lead with its own log, the previous leader
 //! would truncate them. So after a preferred election, a reassignment or a controlled shutdown, the elected replica
 //!
-//! 1. asks the previous leader for its log end offset. That broker responds only in the new leader epoch, in which it appends nothing;
+//! 1. asks the previous leader for its log end offset, in the new leader epoch, in which that broker appends nothing. If its metadata
+//!    lags, it is asked in its own epoch, but only after it has [stepped down](crate::replica::leading::predecessors);
 //! 2. fetches up to that offset;
 //! 3. begins to lead. Until then no replica truncates, because none gets a response from a leader.
 //!
@@ -33,8 +34,19 @@ const REQUESTS_WAIT: Duration = Duration::from_millis(100);
 /// The pause before a request is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// An offset beyond the end of every log.
+const BEYOND_ANY_LOG: Offset = Offset::MAX / 2;
 
 type Source = (NodeId, Arc<dyn LeaderEndpoint>);
+
+/// What a fetch asks a previous leader for.
+#[derive(Clone, Copy)]
+enum Query {
+    /// Its log end offset, which it reports as the point where the fetcher's log diverges.
+    LogEnd,
+    /// Its records from an offset on, given the leader epoch of the record before.
+    Records(Offset, LeaderEpoch),
+}
 
 /// The running replicas that may have acknowledged records which this one lacks. `state` still has the registration before `elected`.
 pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &Registration) -> Vec<NodeId> {
@@ -93,8 +105,7 @@ impl Handover {
         let name = self.leader.partition.name();
         for source in sources {
             let node = source.0;
-            // No replica has records of the new epoch, so each reports where its log diverges from it.
-            let reported = self.fetch(source, own_end, self.leader.epoch).await.and_then(|it| it.diverging);
+            let reported = self.fetch(source, Query::LogEnd).await.and_then(|it| it.diverging);
             match reported {
                 Some((_, end)) => {
                     while own_end < end
@@ -124,7 +135,10 @@ impl Handover {
     async fn copy_from(&self, source: &Source) -> Option<Offset> {
         let (leader, work) = (self.leader.clone(), self.leader.partition.dir_work());
         let (offset, last_epoch) = work.run_read(move || leader.with_state(fetch_position)).await??;
-        let fetched = self.fetch(source, offset, last_epoch).await.filter(|it| it.diverging.is_none())?;
+        let fetched = self
+            .fetch(source, Query::Records(offset, last_epoch))
+            .await
+            .filter(|it| it.diverging.is_none())?;
         let leader = self.leader.clone();
         let append = move || {
             let appended = |state: &mut State| {
@@ -143,18 +157,19 @@ impl Handover {
     }
 
     /// Fetches until `source` returns records or a diverging epoch. `None` if it does not in time, or never will.
-    async fn fetch(
-        &self,
-        source: &Source,
-        offset: Offset,
-        last_epoch: LeaderEpoch,
-    ) -> Option<FetchedPartition> {
+    async fn fetch(&self, source: &Source, query: Query) -> Option<FetchedPartition> {
         let partition = &self.leader.partition;
         let (shared, mut pause, mut failures) = (partition.shared(), PAUSE_MIN, 0);
-        let from = single_fetch(partition.key(), self.leader.epoch, offset, last_epoch).partitions.remove(0);
-        let mut deadline = Instant::now() + RESPONSE_WAIT;
+        let (mut deadline, mut is_lagging) = (Instant::now() + RESPONSE_WAIT, false);
         loop {
-            let mut response = shared.handovers.fetch(&shared.tasks, source, from.clone());
+            let in_old_epoch = is_lagging && shared.predecessors.has_stepped_down(source.0);
+            let epoch = self.leader.epoch - LeaderEpoch::from(in_old_epoch);
+            let (offset, last_epoch) = match query {
+                Query::LogEnd => (BEYOND_ANY_LOG, epoch),
+                Query::Records(offset, last_epoch) => (offset, last_epoch),
+            };
+            let from = single_fetch(partition.key(), epoch, offset, last_epoch).partitions.remove(0);
+            let mut response = shared.handovers.fetch(&shared.tasks, source, from);
             let response = loop {
                 if Instant::now() >= deadline.min(self.deadline)
                     || !self.is_current()
@@ -166,7 +181,9 @@ impl Handover {
                     break response;
                 }
             };
-            match response.as_ref().map(|it| it.error) {
+            let error = response.as_ref().map(|it| it.error);
+            is_lagging = !in_old_epoch && error == Ok(ErrorCode::UnknownLeaderEpoch);
+            match error {
                 Ok(ErrorCode::None) => {
                     if let Some(fetched) =
                         response.ok().filter(|it| it.diverging.is_some() || !it.records.is_empty())
@@ -180,6 +197,8 @@ impl Handover {
                 Ok(
                     ErrorCode::UnknownLeaderEpoch | ErrorCode::UnknownTopicId | ErrorCode::FencedLeaderEpoch,
                 ) => {}
+                // It may not have led in the old epoch.
+                Ok(_) if in_old_epoch => {}
                 Ok(_) => return None,
                 Err(_) => failures += 1,
             }

@@ -296,6 +296,11 @@ impl Predecessors {
         }
     }
 
+    /// True if broker `id` no longer serves what was taken from it, whether or not its metadata says so.
+    pub(in crate::replica) fn has_stepped_down(&self, id: NodeId) -> bool {
+        self.lease_max.get().is_some() && !self.replaced.lock().contains_key(&id)
+    }
+
     /// The offset of the last change that took a leadership from broker `id`.
     pub(super) fn replaced_at(&self, id: NodeId) -> Offset {
         self.promises.lock().replaced_at.get(&id).copied().unwrap_or(-1)

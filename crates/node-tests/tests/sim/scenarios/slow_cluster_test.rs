@@ -178,7 +178,7 @@ fn a_leader_whose_disk_hangs_hands_over_if_it_can() {
 }
 
 #[test]
-fn a_disk_that_is_only_slow_keeps_its_partitions() {
+fn a_disk_with_an_occasional_slow_sync_keeps_its_partitions() {
     with_controllers(&[4], async |cluster| {
         let before = cluster.state(4, "t");
         let slow = async {
@@ -186,7 +186,8 @@ fn a_disk_that_is_only_slow_keeps_its_partitions() {
                 cluster.tasks(1).pause_task(SYNC_TASK);
                 sleep(ms(fsync)).await;
                 cluster.tasks(1).resume();
-                sleep(ms(10)).await;
+                // A disk leaves the ISR if a second slow sync follows within 30 s: see `slow_disk`.
+                sleep(ms(31_000)).await;
             }
         };
         assert_eq!(gap_during(cluster, slow).await.1, 0);

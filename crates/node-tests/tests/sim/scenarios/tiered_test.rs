@@ -806,7 +806,15 @@ fn consumers_that_stop_reading_lose_the_memory_that_other_remote_reads_wait_for(
             sleep(ms(3000)).await;
         }
         assert!(is_evicted());
-        let response = rig.call(12, &fetch).await;
-        assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 900_000);
+        // A stopped client is noticed within 2 s, which is longer than one fetch waits.
+        let (mut client, began) = (rig.client(1).await, tokio::time::Instant::now());
+        let records = loop {
+            let partition = client.call(12, &fetch).await.unwrap().responses.remove(0).partitions.remove(0);
+            assert!(partition.error_code == 0 && began.elapsed() < ms(2600), "{}", partition.error_code);
+            if let Some(records) = partition.records.filter(|it| !it.is_empty()) {
+                break records;
+            }
+        };
+        assert!(records.len() > 900_000);
     });
 }
