@@ -240,6 +240,22 @@ impl Cluster {
         self.publish(&[change.into()]);
     }
 
+    /// Elects `leader` while the other brokers are briefly fenced, so that it leads at once, without a handover of their records.
+    pub(super) fn fail_over(&self, leader: NodeId, isr: &[NodeId]) {
+        let brokers = self.state.lock().image.brokers().clone();
+        let set_fenced = |fenced| {
+            for broker in brokers.unfenced().filter(|it| it.id != leader) {
+                let (broker_id, broker_epoch) = (broker.id, broker.epoch);
+                let change =
+                    BrokerRegistrationChangeRecord { broker_id, broker_epoch, fenced, ..Default::default() };
+                self.publish(&[change.into()]);
+            }
+        };
+        set_fenced(1);
+        self.elect(leader, isr);
+        set_fenced(-1);
+    }
+
     /// A byte of a batch's records is not what it was, on the disk of one broker.
     pub(super) fn rot(&self, node: NodeId, batch: usize) {
         self.rot_byte(node, batch, HEADER_BYTES + 5);

@@ -162,14 +162,14 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
     let cluster = with_expiring_tombstones();
     cluster.write_doomed_records().await;
     cluster.shut_down(3).await;
-    cluster.elect(1, &[1, 2]);
+    cluster.fail_over(1, &[1, 2]);
     cluster.undo_doomed_records().await;
     cluster.run_passes(&[1, 2]).await;
     for node in [1, 2] {
         cluster.shut_down(node).await;
         cluster.restart(node);
     }
-    cluster.elect(1, &[1, 2]);
+    cluster.fail_over(1, &[1, 2]);
     cluster.until("the finding of an idle partition", |cluster| !cluster.findings(1).is_empty()).await;
     cluster.set_compacted(1, false);
     cluster.until("the end of the finding", |cluster| cluster.findings(1).is_empty()).await;
@@ -179,7 +179,7 @@ async fn removal_waits_for_a_replica_that_is_down_across_elections_and_restarts(
         cluster.crash(node, true).await;
         cluster.restart(node);
     }
-    cluster.elect(2, &[1, 2]);
+    cluster.fail_over(2, &[1, 2]);
     cluster.run_passes(&[2, 1]).await;
     for node in [1, 2] {
         assert!(cluster.keeps(node, &HELD), "{:?}", cluster.kept(node));

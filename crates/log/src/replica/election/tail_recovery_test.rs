@@ -103,7 +103,7 @@ async fn with_outdated_disk(own: i64, is_clean: bool) -> Arc<Cluster> {
     } else {
         cluster.crash(1, false).await
     }
-    cluster.elect(2, &[2, 3]);
+    cluster.fail_over(2, &[2, 3]);
     cluster.produce_each(2, own..10).await;
     cluster.shut_down(2).await;
     cluster.shut_down(3).await;
@@ -213,7 +213,7 @@ async fn a_restored_leader_without_its_log_fetches_it_from_the_isr() {
     for (start, end) in [(0, 10), (3, 10), (0, 0)] {
         let cluster = Cluster::without_journal(1);
         cluster.crash(1, false).await;
-        cluster.elect(2, &[2, 3]);
+        cluster.fail_over(2, &[2, 3]);
         cluster.produce_each(2, 0..end).await;
         cluster.until_equal().await;
         for node in [2, 3] {

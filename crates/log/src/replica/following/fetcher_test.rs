@@ -100,12 +100,12 @@ async fn what_was_not_acknowledged_is_cut_off_when_another_leads() {
     cluster.append(1, "lost", &mut waits).unwrap();
     cluster.append(1, "lost too", &mut waits).unwrap();
     cluster.crash(1, false).await;
-    cluster.elect(2, &[2, 3]);
+    cluster.fail_over(2, &[2, 3]);
     cluster.state.lock().cut_off.clear();
     assert_eq!(cluster.produce(2, "b").await, Ok(1));
     // And once more: epochs are interleaved.
     cluster.crash(2, true).await;
-    cluster.elect(3, &[3]);
+    cluster.fail_over(3, &[3]);
     assert_eq!(cluster.produce(3, "c").await, Ok(2));
     cluster.start(1);
     cluster.start(2);
@@ -115,12 +115,12 @@ async fn what_was_not_acknowledged_is_cut_off_when_another_leads() {
     assert_eq!(epochs, [(0, 0), (1, 1), (2, 2)]);
     // The waits of a leader that is none any more end: when what it has appended is cut off, or it hears nothing of the next leader.
     for hears_nothing in [false, true] {
-        cluster.elect(1, &[1, 2, 3]);
+        cluster.fail_over(1, &[1, 2, 3]);
         cluster.state.lock().cut_off.extend([2, 3]);
         let mut wait = ProduceWaitSlot::default();
         cluster.append(1, "d", &mut wait).unwrap();
         cluster.state.lock().cut_off.extend(hears_nothing.then_some(1));
-        cluster.elect(2, &[1, 2, 3]);
+        cluster.fail_over(2, &[1, 2, 3]);
         let wait = wait.into_wait().expect("acks=all waits for followers");
         let began = Instant::now();
         tokio::time::timeout(DEADLINE, wait.done()).await.unwrap();
@@ -173,7 +173,7 @@ async fn a_leader_is_told_of_no_sync_while_the_log_may_have_to_be_cut() {
     cluster.until_equal().await;
     cluster.state.lock().cut_off.extend([1, 2, 3]);
     cluster.append(1, "lost", &mut ProduceWaitSlot::default()).unwrap();
-    cluster.elect(2, &[1, 2, 3]);
+    cluster.fail_over(2, &[1, 2, 3]);
     let on_disk = |cluster: &Cluster| cluster.partition(1).lock().log().synced_end_offset();
     cluster.until("the lost record on the disk", |cluster| on_disk(cluster) == 2).await;
     assert_eq!(cluster.partition(1).lock().synced_end(), None);

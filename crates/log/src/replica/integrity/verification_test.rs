@@ -76,7 +76,7 @@ async fn a_new_leader_never_serves_a_batch_that_was_corrupted_while_it_was_stopp
         // Small batches are verified by the read itself, large ones by a lane.
         for value_bytes in [500, 10_000] {
             let cluster = with_flipped_bit(value_bytes, 12, byte, bit).await;
-            cluster.elect(3, &[1, 2, 3]);
+            cluster.fail_over(3, &[1, 2, 3]);
             // The repair waits for the controller, so the consumer meets the corrupt batch first.
             cluster.state.lock().cut_off.push(3);
             let stopped_at = consume(&cluster, 0).await;
@@ -90,7 +90,7 @@ async fn a_new_leader_never_serves_a_batch_that_was_corrupted_while_it_was_stopp
 #[tokio::test(start_paused = true)]
 async fn a_batch_whose_offset_became_lower_is_not_skipped_like_a_compaction_gap() {
     let cluster = with_flipped_bit(100, 12, 7, 2).await;
-    cluster.elect(3, &[1, 2, 3]);
+    cluster.fail_over(3, &[1, 2, 3]);
     assert_eq!(consume(&cluster, 12).await, Some(12));
     until_repaired(&cluster).await;
 }
@@ -148,7 +148,7 @@ async fn a_follower_verifies_the_tail_of_its_log_after_a_start() {
 #[tokio::test(start_paused = true)]
 async fn a_timestamp_lookup_that_meets_a_corrupt_batch_starts_the_repair() {
     let cluster = with_flipped_bit(100, 0, HEADER_BYTES + 9, 0).await;
-    cluster.elect(3, &[1, 2, 3]);
+    cluster.fail_over(3, &[1, 2, 3]);
     let found = cluster.partition(3).find_offset(OffsetQuery::AtOrAfter(0, Isolation::ReadUncommitted), -1);
     assert_eq!(found, Err(ErrorCode::KafkaStorageError));
     cluster.manager(3).tick(1_700_000_000_000);
@@ -160,7 +160,7 @@ async fn a_coordinator_read_finds_corruption_in_bytes_that_were_verified_before(
     let cluster = Cluster::with_partition(Durability::Fsync, 1);
     cluster.produce_each(1, 0..RECORDS).await;
     cluster.until_equal().await;
-    cluster.elect(3, &[1, 2, 3]);
+    cluster.fail_over(3, &[1, 2, 3]);
     cluster.rot(3, 12);
     let intact = cluster.partition(3).read_batches(0, 1 << 20).unwrap();
     assert_eq!(batches(&intact).count(), 12);

@@ -63,7 +63,7 @@ async fn a_new_leader_does_not_tell_an_end_that_readers_have_seen_behind() {
     cluster.state.lock().cut_off.extend([1, 3]);
     // 2 has everything, and may not know that all of it was acknowledged.
     let known = cluster.partition(2).high_watermark();
-    cluster.elect(2, &[1, 2, 3]);
+    cluster.fail_over(2, &[1, 2, 3]);
     let expected = if known < 3 { Err(ErrorCode::OffsetNotAvailable) } else { Ok(Some(3)) };
     assert_eq!(latest(2), expected);
     assert_eq!(known, 2, "else this shows nothing");
@@ -87,7 +87,7 @@ async fn a_new_leader_does_not_deny_the_newest_record_before_it_may_be_read() {
     cluster.produce(1, "a").await.unwrap();
     cluster.state.lock().cut_off.extend([1, 3]);
     assert_eq!(cluster.partition(2).high_watermark(), 0, "else this shows nothing");
-    cluster.elect(2, &[1, 2, 3]);
+    cluster.fail_over(2, &[1, 2, 3]);
     let newest = || {
         let query = OffsetQuery::MaxTimestamp(Isolation::ReadUncommitted);
         cluster.partition(2).find_offset(query, -1).map(|found| found.map(|at| at.offset))
@@ -130,9 +130,9 @@ async fn who_is_no_replica_or_believes_in_another_epoch_is_refused() {
         "an earlier life of the broker (KIP-903)"
     );
     assert_eq!(read(2, 0, -1).error, ErrorCode::None);
-    cluster.elect(1, &[1, 2, 3]);
+    cluster.fail_over(1, &[1, 2, 3]);
     assert_eq!(read(2, 0, -1).error, ErrorCode::FencedLeaderEpoch);
-    cluster.elect(2, &[1, 2, 3]);
+    cluster.fail_over(2, &[1, 2, 3]);
     assert_eq!(
         read(3, 0, -1).error,
         ErrorCode::FencedLeaderEpoch,
@@ -140,7 +140,7 @@ async fn who_is_no_replica_or_believes_in_another_epoch_is_refused() {
     );
     assert_eq!(read(3, 9, -1).error, ErrorCode::UnknownLeaderEpoch);
     assert_eq!(read(3, -1, -1).error, ErrorCode::NotLeaderOrFollower);
-    cluster.elect(1, &[1, 2, 3]);
+    cluster.fail_over(1, &[1, 2, 3]);
     assert_eq!(read(3, 0, -1).error, ErrorCode::FencedLeaderEpoch);
     cluster.stop().await;
 }
@@ -200,7 +200,8 @@ async fn a_new_leader_serves_followers_at_once_and_clients_once_the_one_before_h
     let partition = cluster.partition(2);
     let refused = ErrorCode::NotLeaderOrFollower;
     let latest = OffsetQuery::Latest(Isolation::ReadUncommitted);
-    assert!(partition.is_leader() && !partition.has_lease());
+    cluster.until("the handover", |_| partition.is_leader()).await;
+    assert!(!partition.has_lease());
     assert_eq!(cluster.append(2, "b", &mut ProduceWaitSlot::default()), Err(refused));
     assert_eq!(partition.read(&consumer_read(0, false)).error, refused);
     assert_eq!(partition.find_offset(latest, -1), Err(refused));
@@ -250,7 +251,7 @@ async fn a_leader_that_the_metadata_do_not_reach_is_told_by_the_controller() {
     assert_eq!(cluster.produce(1, "a").await, Ok(0));
     cluster.until_equal().await;
     cluster.state.lock().uninformed.push(1);
-    cluster.elect(2, &[2, 3]);
+    cluster.fail_over(2, &[2, 3]);
     assert_eq!(cluster.produce(2, "b").await, Ok(1));
     assert!(cluster.partition(1).is_leader(), "it does not know");
     // Nobody fetches what it takes, so it asks to be without its followers.
@@ -260,9 +261,9 @@ async fn a_leader_that_the_metadata_do_not_reach_is_told_by_the_controller() {
     assert_eq!((refused.error, refused.current_leader), (ErrorCode::NotLeaderOrFollower, None));
 
     cluster.state.lock().uninformed.clear();
-    cluster.elect(2, &[2, 3]);
+    cluster.fail_over(2, &[2, 3]);
     cluster.until_equal().await;
-    cluster.elect(1, &[1, 2, 3]);
+    cluster.fail_over(1, &[1, 2, 3]);
     assert_eq!(cluster.partition(1).leader_epoch(), Some(3), "it leads again when it is elected");
     cluster.stop().await;
 }

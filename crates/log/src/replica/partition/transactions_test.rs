@@ -139,7 +139,7 @@ async fn transactions_go_on_under_the_next_leader() {
     assert_eq!(cluster.end(1, end(8, 0, false)).await, Ok(4));
     cluster.until_equal().await;
     cluster.crash(1, true).await;
-    cluster.elect(2, &[2, 3]);
+    cluster.fail_over(2, &[2, 3]);
     let found = cluster.committed(2, 0);
     assert_eq!((found.last_stable_offset, found.records_len()), (0, 0));
     // A retry is answered with its first offset, and what is next goes on.
@@ -157,7 +157,7 @@ async fn transactions_go_on_under_the_next_leader() {
     cluster.start(1);
     cluster.until_equal().await;
     cluster.until("1 is back", |cluster| cluster.isr() == [1, 2, 3]).await;
-    cluster.elect(1, &[1, 2, 3]);
+    cluster.fail_over(1, &[1, 2, 3]);
     let found = cluster.committed(1, 0);
     assert_eq!((found.last_stable_offset, found.aborted), (8, Some(vec![(8, 2)])));
     cluster.stop().await;
