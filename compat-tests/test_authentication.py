@@ -184,10 +184,14 @@ def test_an_expired_jwt_is_rejected(secured, client):
     # franz-go and aiokafka do not read the error challenge of RFC 7628.
     expected = {logins.franz_go: "unexpected data in oauth response", logins.aio_kafka: "closed"}.get(client.func, "invalid_token")
     logged = len(secured.broker.since_start())
-    with pytest.raises(Rejected, match=expected):
-        client(secured.login("SASL_SSL", "OAUTHBEARER", jwt=secured.expired_jwt))
-    if client.func is logins.aio_kafka:
-        until("the broker logs the failure", lambda: "Failed authentication" in secured.broker.since_start()[logged:])
+
+    def is_logged():
+        with pytest.raises(Rejected, match=expected):
+            client(secured.login("SASL_SSL", "OAUTHBEARER", jwt=secured.expired_jwt))
+        return client.func is not logins.aio_kafka or "during SASL handshake" in secured.broker.since_start()[logged:]
+
+    # aiokafka sends its next request instead of ending the exchange. The broker logs only a few such failures in a second.
+    until("the broker logs the failure", is_logged)
 
 
 @every_client
