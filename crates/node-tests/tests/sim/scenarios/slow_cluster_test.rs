@@ -177,17 +177,17 @@ fn a_leader_whose_disk_hangs_hands_over_if_it_can() {
     });
 }
 
+/// `slow_disk` has the tests of a disk that is slower than the others.
 #[test]
-fn a_disk_with_an_occasional_slow_sync_keeps_its_partitions() {
+fn disks_that_are_equally_slow_do_not_count_as_hung() {
     with_controllers(&[4], async |cluster| {
         let before = cluster.state(4, "t");
         let slow = async {
             for fsync in [2000, 4000, 2000, 6000, 6000] {
-                cluster.tasks(1).pause_task(SYNC_TASK);
+                (1..=3).for_each(|id| cluster.tasks(id).pause_task(SYNC_TASK));
                 sleep(ms(fsync)).await;
-                cluster.tasks(1).resume();
-                // A disk leaves the ISR if a second slow sync follows within 30 s: see `slow_disk`.
-                sleep(ms(31_000)).await;
+                (1..=3).for_each(|id| cluster.tasks(id).resume());
+                sleep(ms(10)).await;
             }
         };
         assert_eq!(gap_during(cluster, slow).await.1, 0);
