@@ -197,6 +197,8 @@ impl Handover {
                 Ok(
                     ErrorCode::UnknownLeaderEpoch | ErrorCode::UnknownTopicId | ErrorCode::FencedLeaderEpoch,
                 ) => {}
+                // The controller's response to an ISR change has made it step down, and has not named its successor.
+                Ok(ErrorCode::NotLeaderOrFollower) => {}
                 // It may not have led in the old epoch.
                 Ok(_) if in_old_epoch => {}
                 Ok(_) => return None,

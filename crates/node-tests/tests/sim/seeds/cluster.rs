@@ -177,17 +177,17 @@ fn is_found_where(bug: Bug, from: u64, suffers: impl Fn(&ClusterOptions) -> bool
 
 #[test]
 fn a_follower_that_does_not_cut_back_is_found() {
-    is_found(Bug::NoTruncation, 905);
+    is_found(Bug::NoTruncation, 911);
 }
 
 #[test]
 fn answers_before_followers_have_anything_are_found() {
-    is_found(Bug::AcksWithoutFollowers, 41);
+    is_found(Bug::AcksWithoutFollowers, 56);
 }
 
 #[test]
 fn leaders_that_are_not_in_sync_are_found() {
-    is_found(Bug::ElectsOutOfSync, 216);
+    is_found(Bug::ElectsOutOfSync, 217);
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn reads_above_the_high_watermark_are_found() {
 
 #[test]
 fn replicas_that_join_before_they_have_everything_are_found() {
-    is_found(Bug::JoinsBehind, 433);
+    is_found(Bug::JoinsBehind, 441);
 }
 
 #[test]
@@ -216,12 +216,12 @@ fn acknowledgements_of_what_no_disk_has_are_found() {
         let mut steps = options.scripts.iter().flatten();
         steps.any(|step| matches!(step.fault, Fault::PowerLossWhileSlow { .. }))
     };
-    is_found_where(Bug::CountsUnsynced, 1065, loses_unsynced);
+    is_found_where(Bug::CountsUnsynced, 1067, loses_unsynced);
 }
 
 #[test]
 fn a_high_watermark_by_an_in_sync_set_that_nobody_has_agreed_to_is_found() {
-    is_found(Bug::HighWatermarkFromProposedIsr, 244);
+    is_found(Bug::HighWatermarkFromProposedIsr, 285);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn leaders_by_old_metadata_are_found() {
         let mut steps = options.scripts.iter().flatten();
         steps.any(|step| matches!(step.fault, Fault::OldMetadata(_)))
     };
-    is_found_where(Bug::LeadsByOldMetadata, 1000, learns_nothing);
+    is_found_where(Bug::LeadsByOldMetadata, 1391, learns_nothing);
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn forgotten_producers_are_found() {
 
 #[test]
 fn a_recovery_that_cuts_nothing_is_found() {
-    is_found(Sabotage::CutsNothing, 22);
+    is_found(Sabotage::CutsNothing, 26);
 }
 
 #[test]
