@@ -207,7 +207,7 @@ fn reads_above_the_high_watermark_are_found() {
 
 #[test]
 fn replicas_that_join_before_they_have_everything_are_found() {
-    is_found(Bug::JoinsBehind, 441);
+    is_found(Bug::JoinsBehind, 447);
 }
 
 #[test]
