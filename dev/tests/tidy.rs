@@ -29,7 +29,7 @@ const LAYERS: &[&[&str]] = &[
     &["quorum", "admin"],
     &["replica", "controller"],
     &["coordinator", "share_partition"],
-    &["producer_order"],
+    &["producer_retries"],
     &["mirror", "schema_registry"],
     &["api"],
     &["server", "monitoring"],

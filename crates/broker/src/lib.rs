@@ -11,7 +11,7 @@ use ottla_core::{client, config, env, metadata, schema, security, telemetry, typ
 use ottla_formats::schema_format;
 use ottla_log::{replica, storage, tiered};
 
-mod producer_order;
+mod producer_retries;
 
 pub mod mirror;
 #[cfg(feature = "schema-registry")]

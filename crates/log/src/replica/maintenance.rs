@@ -147,7 +147,7 @@ impl<'a> Maintenance<'a> {
     pub(super) fn expire_producers_in(&self, index: usize, now: Ms, expire_after: Ms) {
         self.for_each_in(index, |partition| {
             let mut state = partition.lock();
-            state.expire_first_batches(self.replicas.shared.now());
+            state.expire_producer_order(self.replicas.shared.now());
             if state.log_if_any().is_some() {
                 partition.serving_reads(&mut state, |state| {
                     state.log().remove_expired_producers(now, expire_after)

@@ -89,7 +89,7 @@ pub use queries::deletion::Deleted;
 pub use queries::offsets::{OffsetAsker, OffsetAt, OffsetQuery};
 pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
-pub use state::{Reader, SessionNews};
+pub use state::{PendingBatches, Reader, SessionNews};
 pub use stats::Traffic;
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};

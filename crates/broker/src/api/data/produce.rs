@@ -23,7 +23,7 @@ use crate::api::internal_topics::is_internal;
 use crate::api::transactions::{Looked, Verified, verify_produce};
 use crate::api::{Answer, Begun, On, RequestContext, Response, Served, Wait};
 use crate::mirror::forward::{Forwarder, ProducedBatch};
-use crate::producer_order::{EarlierBatches, Sequence};
+use crate::producer_retries::{EarlierBatches, Sequence};
 use crate::replica::{
     Acks, Append, AppendError, Appended, INLINE_BYTES_MAX, MEDIUM_BYTES_MAX, Partition, ProduceWaitSlot,
     TopicReplicas,
@@ -333,7 +333,7 @@ impl<'a> Batch<'a> {
                     self.records(),
                     checked,
                     &append?,
-                    self.earlier_batches.guards_first_batch(),
+                    self.earlier_batches.pending(self.earlier_failure.is_some()),
                     &mut writes.wait,
                 )
                 .map_err(|failure| retriable_if_stale(&partition, failure).into()),
@@ -372,12 +372,6 @@ impl<'a> Batch<'a> {
             });
         };
         writable?;
-        // A log accepts any first sequence number from an unknown producer, which would lose the earlier batch.
-        if self.earlier_failure.is_some()
-            && !self.turn.is_some_and(|turn| partition.knows_producer(turn.producer))
-        {
-            return Err(ErrorCode::OutOfOrderSequenceNumber.into());
-        }
         if !codec_allowed(self.records(), self.cx.version) {
             return Err(ErrorCode::UnsupportedCompressionType.into());
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::producer_order::{EarlierBatches, FailedBatch, Sequence};
+use crate::producer_retries::{EarlierBatches, FailedBatch, Sequence};
 use crate::types::{ErrorCode, PartitionIndex, TopicId, TopicName};
 
 /// Partitions of which a connection remembers something. Of more than that nothing is known, as of those of a new connection.

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::BATCH_OVERHEAD_BYTES;
-use crate::producer_order::{EarlierBatches, Sequence};
+use crate::producer_retries::{EarlierBatches, Sequence};
 use crate::replica::{Append, AppendError, Appended, Partition, ProduceWaitSlot};
 use crate::storage::validate::{AppendPlan, Payload};
 use crate::types::{ErrorCode, Offset};

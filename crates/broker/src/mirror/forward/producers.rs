@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::producer_order::{EarlierBatches, FailedBatch, Sequence};
+use crate::producer_retries::{EarlierBatches, FailedBatch, Sequence};
 use crate::types::ProducerId;
 
 /// The batches that were sent behind a failed one have arrived by then, and a source rarely expires a producer so soon.

@@ -212,29 +212,19 @@ impl PartitionQueue {
             })
     }
 
-    /// Fails a batch that may leave a gap. The source would accept it if it has expired the producer, even one that the local log knows.
+    /// Fails a batch that may leave a gap. What the source has accepted is not pending, although the local log lacks it.
     fn check_order_for_source(
         &self,
         QueuedBatch { ticket, plan, .. }: &QueuedBatch,
     ) -> Result<(), AppendError> {
         let precedes =
             |it: &Ticket| it.sequence.map(|sequence| sequence.next(it.record_count)) == ticket.sequence;
-        if self.follows_failure(ticket)
-            && !self.written.iter().any(|(batch, _)| precedes(&batch.ticket))
-            && !self.partition.has_earlier_batches(plan)?
-        {
-            return Err(ErrorCode::OutOfOrderSequenceNumber.into());
-        }
-        let is_guarded = ticket.earlier_batches.guards_first_batch()
-            && ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer));
-        if is_guarded { self.partition.check_first_batch(plan) } else { Ok(()) }
-    }
-
-    /// Fails a batch that the local log would accept in place of an earlier one, which the producer has yet to send again.
-    fn check_order(&self, ticket: &Ticket) -> Result<(), AppendError> {
-        let overtakes = self.follows_failure(ticket)
-            && ticket.sequence.is_some_and(|it| !self.partition.knows_producer(it.producer));
-        if overtakes { Err(ErrorCode::OutOfOrderSequenceNumber.into()) } else { Ok(()) }
+        let has_failed =
+            self.follows_failure(ticket) && !self.written.iter().any(|(batch, _)| precedes(&batch.ticket));
+        let mut pending = ticket.earlier_batches.pending(has_failed);
+        pending.may_be_elsewhere &=
+            ticket.sequence.is_some_and(|it| !self.producers.is_known_at_source(it.producer));
+        self.partition.check_order_for_source(plan, pending)
     }
 
     fn follows_failure(&self, ticket: &Ticket) -> bool {
@@ -343,15 +333,8 @@ impl PartitionQueue {
         {
             append.now = self.forwarder.context.env.clock.now();
             let mut wait = ProduceWaitSlot::default();
-            let appended = self.check_order(&ticket).and_then(|()| {
-                self.partition.append_validated(
-                    &records,
-                    Ok(plan),
-                    &append,
-                    ticket.earlier_batches.guards_first_batch(),
-                    &mut wait,
-                )
-            });
+            let pending = ticket.earlier_batches.pending(self.follows_failure(&ticket));
+            let appended = self.partition.append_validated(&records, Ok(plan), &append, pending, &mut wait);
             self.finish(ticket, appended.map(|appended| (appended, wait)));
         }
     }

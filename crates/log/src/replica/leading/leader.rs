@@ -652,7 +652,7 @@ impl Leader {
         Some(self.begin_shrink(staying, own_epoch))
     }
 
-    /// The change that takes `node` into the in-sync set, if it has every committed record, has caught up with this log, may lead, and no
+    /// The change that takes `node` into the ISR, if it has every committed record, has caught up with this log, may lead, and no
     /// other change is under way.
     pub fn propose_expand(
         &mut self,
@@ -746,7 +746,7 @@ impl Leader {
     }
 }
 
-/// Whether a replica may be taken into the in-sync set: registered, not fenced (KIP-841), not shutting down, reachable, without a slow disk, and in the
+/// Whether a replica may join the ISR: registered, not fenced (KIP-841), not shutting down, reachable, without a slow disk, and in the
 /// life in which it fetched (KIP-903).
 fn may_join(follower: &Follower, brokers: &Brokers) -> bool {
     brokers.get(follower.node).is_some_and(|broker| {

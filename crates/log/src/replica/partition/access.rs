@@ -75,8 +75,8 @@ impl State {
         self.log.has_missing_files()
     }
 
-    pub(in crate::replica) fn expire_first_batches(&mut self, now: Ms) {
-        self.first_batches.expire(now);
+    pub(in crate::replica) fn expire_producer_order(&mut self, now: Ms) {
+        self.producer_order.expire(now);
     }
 }
 

@@ -20,13 +20,13 @@ use crate::replica::following::sync_notices::SyncNotices;
 use crate::replica::leading::leader::{Local, Rules};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
-use crate::replica::state::{SyncOutcome, SyncRequest};
+use crate::replica::state::{Destination, Overtaken, PendingBatches, SyncOutcome, SyncRequest};
 use crate::replica::stats::Traffic;
 use crate::schema::mirror::TopicState;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
-use crate::storage::{self, AppendBy, AppendInfo, Log, Round, StorageError, SyncDone, SyncJob, WriteMode};
+use crate::storage::{self, AppendBy, AppendInfo, Round, StorageError, SyncDone, SyncJob, WriteMode};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
 
 impl Partition {
@@ -83,24 +83,30 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         // The checksum and the walk over the records need no lock.
         let checked = validate(records, &self.settings.load().log.validate, append.origin, append.now);
-        self.append_validated(records, checked.map_err(AppendError::from), append, false, wait)
+        self.append_validated(
+            records,
+            checked.map_err(AppendError::from),
+            append,
+            PendingBatches::default(),
+            wait,
+        )
     }
 
     /// [`Partition::append`] for a batch that has been validated. Leadership errors take precedence over an error in `checked`.
-    /// With `guards_first_batch`, a new leader makes an unknown producer retry unless it starts at sequence 0.
+    /// Rejects a batch that could overtake one of its producer's `pending` ones.
     #[doc(hidden)]
     pub fn append_validated(
         self: &Arc<Self>,
         records: &[u8],
         checked: Result<AppendPlan, AppendError>,
         append: &Append,
-        guards_first_batch: bool,
+        pending: PendingBatches,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
         // A coordinator has one task for each partition, and would unload its state after an error.
         let is_coordinator = append.origin == AppendOrigin::Coordinator;
         let state = if is_coordinator { self.lock() } else { self.lock.lock_for_produce()? };
-        self.writing(|| self.append_locked(state, records, checked, append, guards_first_batch, wait))
+        self.writing(|| self.append_locked(state, records, checked, append, pending, wait))
     }
 
     fn append_locked(
@@ -109,7 +115,7 @@ impl Partition {
         records: &[u8],
         checked: Result<AppendPlan, AppendError>,
         append: &Append,
-        guards_first_batch: bool,
+        pending: PendingBatches,
         wait: &mut ProduceWaitSlot,
     ) -> Result<Appended, AppendError> {
         // Outdated `replicated` durability would acknowledge an append that the log defers.
@@ -131,55 +137,45 @@ impl Partition {
         let by = AppendBy { origin: append.origin, leader_epoch: epoch, guard, verify };
         let mode = if append.acks == Acks::All { WriteMode::Deferred } else { WriteMode::Immediate };
         let write = |state: &mut State| {
-            let rejects_gap = |log: &mut Log| log.knows_producer(plan.header().producer_id());
-            if guards_first_batch && !self.admit_first_batch(state, &plan, rejects_gap)? {
-                return Ok(None);
+            if let Some(earlier) = self.overtaken_by(state, &plan, pending, Destination::LocalLog)? {
+                return Ok(Err(earlier));
             }
-            state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now).map(Some)
+            state.log.for_append(mode).append_as_leader(records, &mut plan, by, append.now).map(Ok)
         };
         let info = match self.serving_reads(&mut state, write) {
-            Ok(info) => info.ok_or_else(earlier_batch_may_be_in_flight)?,
+            Ok(info) => info.map_err(order_error)?,
             Err(e) => return Err(self.refused(&mut state, e)),
         };
         self.after_append(state, &settings, &info, append.acks, append.now, append.index, wait)
     }
 
-    /// Applies `guards_first_batch` of [`Partition::append_validated`] to a batch that is forwarded to a mirror's source.
+    /// Rejects a batch that could overtake one of its producer's `pending` ones at a mirror's source.
     #[doc(hidden)]
-    pub fn check_first_batch(&self, plan: &AppendPlan) -> Result<(), AppendError> {
+    pub fn check_order_for_source(
+        &self,
+        plan: &AppendPlan,
+        pending: PendingBatches,
+    ) -> Result<(), AppendError> {
+        if pending == PendingBatches::default() {
+            return Ok(());
+        }
         let mut state = self.lock.lock_for_produce()?;
         state.leadership_in(None)?;
-        // The source may have expired a producer that this log knows, and would then accept a gap.
-        let has_no_gap = |log: &mut Log| log.has_earlier_batches(plan.header());
-        match self.reading(|| self.admit_first_batch(&mut state, plan, has_no_gap)) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(earlier_batch_may_be_in_flight()),
+        match self.reading(|| self.overtaken_by(&mut state, plan, pending, Destination::MirrorSource)) {
+            Ok(earlier) => earlier.map(order_error).map_or(Ok(()), Err),
             Err(fault) => Err(self.refused(&mut state, fault.into())),
         }
     }
 
-    /// True if the log has all that the batch's producer sent before it.
-    #[doc(hidden)]
-    pub fn has_earlier_batches(&self, plan: &AppendPlan) -> Result<bool, AppendError> {
-        let mut state = self.lock.lock_for_produce()?;
-        state.leadership_in(None)?;
-        let result = self.reading(|| state.log().has_earlier_batches(plan.header()));
-        result.map_err(|fault| self.refused(&mut state, fault.into()))
-    }
-
-    /// False if the batch could overtake one that its producer has sent to an earlier leader. `is_safe` tells whether the log rules that out.
-    fn admit_first_batch(
+    fn overtaken_by(
         &self,
         state: &mut State,
         plan: &AppendPlan,
-        is_safe: impl FnOnce(&mut Log) -> Result<bool, StorageError>,
-    ) -> Result<bool, StorageError> {
-        let header = plan.header();
-        let producer = (header.producer_id(), header.producer_epoch());
-        Ok(!state.first_batches.is_guarded()
-            || !header.has_producer_id()
-            || is_safe(state.log())?
-            || state.first_batches.admit(producer, header.base_sequence(), self.shared.now()))
+        pending: PendingBatches,
+        destination: Destination,
+    ) -> Result<Option<Overtaken>, StorageError> {
+        let log = state.log.expect_open();
+        state.producer_order.check(log, plan.header(), pending, destination, || self.shared.now())
     }
 
     /// Appends the marker that ends a transaction, under the rules of acks=all, as the leader. The wait that this calls for
@@ -345,12 +341,17 @@ impl Partition {
     }
 }
 
-/// `OUT_OF_ORDER_SEQUENCE_NUMBER` would make an expired producer start a new epoch, or abort its transaction.
 #[cold]
-fn earlier_batch_may_be_in_flight() -> AppendError {
-    let message =
-        "the new leader does not know this producer, which must retry its oldest unacknowledged batch";
-    AppendError { message: Some(message.to_owned()), ..ErrorCode::NotLeaderOrFollower.into() }
+fn order_error(earlier: Overtaken) -> AppendError {
+    match earlier {
+        // The caller replaces this error, as it does the log's own for a gap behind a failed batch.
+        Overtaken::Failed => ErrorCode::OutOfOrderSequenceNumber.into(),
+        // `OUT_OF_ORDER_SEQUENCE_NUMBER` would make an expired producer start a new epoch, or abort its transaction.
+        Overtaken::SentToEarlierLeader => {
+            let message = "the new leader does not know this producer, which must retry its oldest unacknowledged batch";
+            AppendError { message: Some(message.to_owned()), ..ErrorCode::NotLeaderOrFollower.into() }
+        }
+    }
 }
 
 // Durability.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{FollowerRead, Partition, PartitionRead, Read, Role, State};
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
-use crate::replica::state::{FirstBatches, OffsetLookups, PartitionChange};
+use crate::replica::state::{OffsetLookups, PartitionChange, ProducerOrder};
 use crate::storage::StorageError;
 use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -121,7 +121,7 @@ impl Partition {
         }
         // In epoch 0, batches may be in flight to the leader of a deleted topic with the same name.
         if !leads_on {
-            state.first_batches = FirstBatches::after_leader_change(self.shared.now());
+            state.producer_order = ProducerOrder::after_leader_change(self.shared.now());
         }
         let end = state.log().log_end_offset();
         let leader = Leader::begin(self.shared.node_id, registration, end, self.shared.now());

@@ -8,8 +8,8 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::Leader;
 use crate::replica::log_dirs::move_state::MoveSlot;
 use crate::replica::state::{
-    Admission, CommitState, Damage, FirstBatches, FollowerState, LeaderState, LocalLog, MirrorState,
-    OffsetLookups, PartitionChange, Rebuild, RemovalState, SessionNews, VerificationProgress,
+    Admission, CommitState, Damage, FollowerState, LeaderState, LocalLog, MirrorState, OffsetLookups,
+    PartitionChange, ProducerOrder, Rebuild, RemovalState, SessionNews, VerificationProgress,
 };
 use crate::schema::mirror::TopicState;
 use crate::storage::Log;
@@ -26,7 +26,7 @@ pub(in crate::replica) struct State {
     pub(super) follower: FollowerState,
     pub(super) mirror: MirrorState,
     pub(super) offset_lookups: OffsetLookups,
-    pub(super) first_batches: FirstBatches,
+    pub(super) producer_order: ProducerOrder,
     pub(super) damage: Damage,
     pub(super) admission: Admission,
     pub(super) removal: RemovalState,
@@ -73,7 +73,7 @@ impl State {
             follower: FollowerState::new(),
             mirror: MirrorState::default(),
             offset_lookups: OffsetLookups::default(),
-            first_batches: FirstBatches::default(),
+            producer_order: ProducerOrder::default(),
             damage: Damage::default(),
             admission: Admission::default(),
             removal: RemovalState::default(),

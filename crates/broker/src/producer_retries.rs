@@ -1,9 +1,10 @@
-//! Decides whether a batch of an idempotent producer would overtake an earlier one that has failed.
+//! Tracks which failed batch an idempotent producer has yet to retry. The partition's `ProducerOrder` decides what may be written meanwhile.
 //!
-//! A connection applies the rule to the batches that it rejects. A mirror's queue applies it to forwarded batches, which fail later.
+//! A connection tracks the batches that it rejects. A mirror's queue tracks forwarded batches, which fail later.
 
 use std::collections::VecDeque;
 
+use crate::replica::PendingBatches;
 use crate::storage::producer_state::{BATCHES_RETAINED, is_later_sequence};
 use crate::types::{ProducerEpoch, ProducerId};
 use crate::wire::batch::BatchHeader;
@@ -63,10 +64,10 @@ impl EarlierBatches {
         if software == "apache-kafka-java" { EarlierBatches::SentAnywhere } else { EarlierBatches::SentHere }
     }
 
-    /// See [`crate::replica::Partition::append_validated`]. The guard's error harms clients other than Java's: kafkajs can lose records in
-    /// a retry, and franz-go waits for seconds.
-    pub(crate) fn guards_first_batch(self) -> bool {
-        self == EarlierBatches::SentAnywhere
+    /// Only Java's batches count as possibly in flight elsewhere, because the resulting error harms other clients: kafkajs can lose
+    /// records in a retry, and franz-go waits for seconds.
+    pub(crate) fn pending(self, has_failed: bool) -> PendingBatches {
+        PendingBatches { has_failed, may_be_elsewhere: self == EarlierBatches::SentAnywhere }
     }
 }
 
