@@ -86,7 +86,7 @@ def test_a_compose_file_comes_up_healthy_and_keeps_its_data(network, name, clien
     for service, container in project.containers.items():
         if service != "init":
             container.wait_until_healthy()
-            assert "(kept)" in container.log() and "no effect" not in container.log(), container.log()
+            assert "(kept across restarts)" in container.log() and "no effect" not in container.log(), container.log()
     project.kill()
     project.up()
     assert consume(project.containers["kafka"], "kafka:9092", 2, client_config) == "first\nsecond\n"
@@ -361,7 +361,7 @@ def test_data_in_the_former_default_directory_wins_over_an_empty_volume(network)
     assert first.stop() == 0
     second = Container(network, mounts=volumes)
     second.wait_for_log(READY)
-    assert f"{old} (kept)" in second.log() and not list(volumes[new].iterdir())
+    assert f"{old} (kept across restarts)" in second.log() and not list(volumes[new].iterdir())
 
 
 def test_the_health_check_fails_while_a_broker_waits_for_its_controller(network):

@@ -74,6 +74,15 @@ def test_a_failover_is_summarized_and_a_graceful_shutdown_logs_no_error(new_clus
     assert logged(cluster.nodes, r"\] ERROR .*") == [] and len(logged(cluster.nodes, "INFO Shutdown complete")) == 3
 
 
+def test_a_single_node_logs_no_warning_at_a_graceful_shutdown(new_broker, name):
+    one = new_broker("quiet")
+    create_topics(one, name)
+    fill(one, name, [b"x"])
+    one.stop()
+    shutdown = one.since_start().partition("INFO Shutting down")[2]
+    assert "INFO Shutdown complete" in shutdown and not re.search(r"\] (WARN|ERROR) ", shutdown), shutdown
+
+
 def test_every_line_is_json_and_recovery_reports_its_progress(new_broker, name):
     one = new_broker("json")
     create_topics(one, name, partitions=2)

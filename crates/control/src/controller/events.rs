@@ -256,7 +256,10 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
              groups that had read them back with `ottla groups reset-offsets`"
         );
     }
-    if let Some(partitions) = offline.summary() {
+    // No partition can have a leader after the only broker has shut down, so that is no cause for a warning.
+    let is_shut_down =
+        image.brokers().len() == 1 && image.brokers().iter().all(|it| it.in_controlled_shutdown);
+    if let Some(partitions) = offline.summary().filter(|_| !is_shut_down) {
         tracing::warn!("No leader is available for {partitions}");
     }
     let routine = [

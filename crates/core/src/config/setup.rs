@@ -41,7 +41,7 @@ pub struct Setup {
 impl Setup {
     /// What to say at the start: where clients are sent, where its data is, what acks=all means.
     pub fn banner(&self) -> String {
-        self.banner_with("kept")
+        self.banner_with("kept across restarts")
     }
 
     /// The banner of a node whose data is not on a volume.
@@ -58,14 +58,14 @@ impl Setup {
         let durability = match self.config.acks_all_durability {
             Durability::Fsync => "fsync: acks=all is acknowledged once the records are on stable storage",
             Durability::Replicated => {
-                "replicated: acks=all is acknowledged from memory, as in Kafka; a power loss can lose the last seconds"
+                "replicated: as in Kafka, acks=all does not wait for a sync to disk, so a power loss can lose the last seconds of writes"
             }
         };
         let version = env!("CARGO_PKG_VERSION");
         // A client may reach the node by another name first, and go on with this one.
         let clients = match addresses.is_empty() {
-            true => "none, it is a controller only".to_owned(),
-            false => format!("are sent to {} (advertised.listeners)", addresses.join(", ")),
+            true => "none: this node is only a controller".to_owned(),
+            false => format!("connect to {} (advertised.listeners)", addresses.join(", ")),
         };
         format!(
             "ottla {version}, node {} of cluster {}\n  clients    {clients}\n  data       {} ({data_note})\n  durability {durability}",

@@ -59,7 +59,7 @@ fn without_configuration_there_is_a_developers_node() {
     assert_eq!((config.offsets_topic_replication_factor, config.group_initial_rebalance_delay_ms), (1, 0));
     assert!(first.warnings.is_empty(), "{:?}", first.warnings);
     assert_eq!(first.log_directories[0].path, machine.path(".local/share/ottla"));
-    for part in ["are sent to PLAINTEXT://localhost:9092", ".local/share/ottla", "replicated"] {
+    for part in ["connect to PLAINTEXT://localhost:9092", ".local/share/ottla", "replicated"] {
         assert!(first.banner().contains(part), "{}", first.banner());
     }
     // What was formatted stays.
