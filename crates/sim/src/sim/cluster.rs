@@ -258,7 +258,7 @@ impl Cluster {
         for member in &mut self.members {
             member.stop().await?;
         }
-        self.logs_are_the_same()?;
+        self.logs_are_the_same(&cx)?;
         self.start_all().await?;
         self.while_all_are_well(|model, _| check_all(model, &cx)).await?;
         self.while_all_are_well(|_, _| health.until_healthy()).await
@@ -377,12 +377,15 @@ impl Cluster {
             .map_err(|_| "the nodes' metadata do not converge, or a partition moves for ever".to_owned())
     }
 
-    fn logs_are_the_same(&self) -> Result<(), String> {
+    fn logs_are_the_same(&self, cx: &Context) -> Result<(), String> {
         for (slot, end) in self.model.ends() {
             // Where a partition was before it moved, something may be left of it.
             let here = self.members.iter().filter(|member| self.images.is_on(slot, member.id));
             let disks: Vec<_> = here.map(|m| (m.id, m.machine.disk.clone())).collect();
-            logs::are_the_same(&disks, slot, end)?;
+            match (cx.replication(slot.0).factor, disks.len()) {
+                (1, 1) => logs::check_replicas(&disks, slot, end)?,
+                _ => logs::are_the_same(&disks, slot, end)?,
+            }
         }
         self.model.note("the logs are the same");
         Ok(())

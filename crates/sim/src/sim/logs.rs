@@ -29,6 +29,11 @@ pub fn are_the_same(disks: &[(NodeId, SimDisk)], slot: Slot, end: Offset) -> Res
     if disks.len() < 2 {
         return Err(format!("{slot:?}: there are no two replicas to compare"));
     }
+    check_replicas(disks, slot, end)
+}
+
+/// [`are_the_same`] for any number of replicas.
+pub(super) fn check_replicas(disks: &[(NodeId, SimDisk)], slot: Slot, end: Offset) -> Result<(), String> {
     if end == 0 {
         // A log without records has no directory.
         return Ok(());

@@ -213,7 +213,7 @@ impl Operator<'_> {
     /// True if the producer cannot write without the replica on `node`.
     fn needs(&self, ledger: &Ledger, node: NodeId) -> bool {
         let partition = self.partition(ledger.slot).expect("every topic is created");
-        let factor = partition.replicas.len() - partition.adding.len();
+        let factor = partition.replication_factor();
         let min_isr = if ledger.acks == 1 { 1 } else { self.min_isrs[ledger.slot.0 as usize] };
         partition.is_on(node) && !partition.adding.contains(&node) && factor <= min_isr
     }

@@ -30,11 +30,11 @@ pub async fn wait(cx: &Context) {
 
 async fn are_in_sync(cx: &Context, client: &mut Routed) -> io::Result<String> {
     client.ask(&cx.topics(), false).await?;
-    let replicas = cx.replication() as usize;
+    let replicas = |topic: u32| cx.replication(topic).factor as usize;
     let mut slots = cx.slots();
     slots.extend(cx.outputs());
     slots.extend(cx.kept());
-    slots.retain(|slot| client.leader_of(*slot).is_none_or(|leader| leader.in_sync != replicas));
+    slots.retain(|slot| client.leader_of(*slot).is_none_or(|leader| leader.in_sync != replicas(slot.0)));
     let lack = slots.into_iter().map(|slot| format!("{slot:?} {:?} ", client.leader_of(slot)));
     Ok(lack.collect())
 }

@@ -17,6 +17,7 @@ pub mod outputs;
 pub(super) mod probe;
 pub mod produce;
 pub mod reassign;
+mod replication;
 pub mod room;
 #[cfg(feature = "schema-registry")]
 #[doc(hidden)]
@@ -147,7 +148,10 @@ impl Context {
 
     /// True if topics have settings of their own, so that metadata must not make them.
     fn makes_topics(&self) -> bool {
-        self.options.segment_bytes.is_some() || self.options.compacts || self.tiering().is_some()
+        self.options.segment_bytes.is_some()
+            || self.options.compacts
+            || self.tiering().is_some()
+            || self.draws_replication()
     }
 
     fn tiering(&self) -> Option<TieringPlan> {
@@ -185,11 +189,6 @@ impl Context {
     /// True if there are several nodes: what one of them does not know, another may.
     fn is_cluster(&self) -> bool {
         self.places.len() > 1
-    }
-
-    /// How many replicas topics have.
-    fn replication(&self) -> i16 {
-        self.places.len().min(3) as i16
     }
 
     /// How long an answer may take.
@@ -307,7 +306,9 @@ impl Context {
         partitions: i32,
         configs: Vec<(&'static str, String)>,
     ) -> io::Result<()> {
-        let configs = configs.into_iter().map(|(name, value)| {
+        let replication = self.replication(topic);
+        let min_isr = replication.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
+        let configs = configs.into_iter().chain(min_isr).map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_static_str(name))
                 .with_value(Some(StrBytes::from_string(value)))
@@ -315,7 +316,7 @@ impl Context {
         let wanted = CreatableTopic::default()
             .with_name(kafka_topic(topic))
             .with_num_partitions(partitions)
-            .with_replication_factor(self.replication())
+            .with_replication_factor(replication.factor)
             .with_configs(configs.collect());
         let request =
             CreateTopicsRequest::default().with_topics(vec![wanted]).with_timeout_ms(self.timeout_ms());

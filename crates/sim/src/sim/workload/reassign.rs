@@ -24,14 +24,14 @@ pub async fn run(cx: Context, mut rng: Rng) {
         let Some(mut client) = cx.connect().await else { continue };
         let slots = cx.slots();
         let slot = slots[rng.below(slots.len() as u64) as usize];
-        let replicas = 2 + rng.below(2) as usize;
+        let replicas = if cx.draws_replication() { 1 + rng.below(3) } else { 2 + rng.below(2) } as usize;
         // Whatever is refused or fails: the next one is drawn anew.
         let _ = reassign(&cx, &mut client, slot, replicas, &mut rng).await;
     }
     for slot in cx.slots() {
         loop {
             let Some(mut client) = cx.connect().await else { continue };
-            let replicas = cx.replication() as usize;
+            let replicas = cx.replication(slot.0).factor as usize;
             if reassign(&cx, &mut client, slot, replicas, &mut rng).await.is_ok() {
                 break;
             }

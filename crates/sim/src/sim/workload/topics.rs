@@ -108,7 +108,7 @@ async fn create(cx: &Context, client: &mut Routed, topic: &mut Topic) -> io::Res
     let wanted = CreatableTopic::default()
         .with_name(kafka_topic(topic.number))
         .with_num_partitions(1)
-        .with_replication_factor(cx.replication());
+        .with_replication_factor(cx.replication(topic.number).factor);
     let request = CreateTopicsRequest::default().with_topics(vec![wanted]).with_timeout_ms(cx.timeout_ms());
     cx.model.see(Event::Creating(topic.number));
     topic.sent = 0;
