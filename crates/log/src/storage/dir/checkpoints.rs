@@ -231,7 +231,8 @@ impl LogDir {
             );
             return Ok(());
         }
-        self.watch(checkpoint::write_clean_shutdown(&*self.disk, &self.path, broker_epoch))?;
+        let mark = || checkpoint::write_clean_shutdown(&*self.disk, &self.path, broker_epoch);
+        self.watch(self.with_reserve(Purpose::Checkpoint, mark))?;
         // Files of segments that went lately: the next start finds them only where somebody uses the log.
         // It never finds those of a moved replica.
         let is_due = |name: &str| name.ends_with(DELETED) || crate::storage::files::is_of_segment(name);

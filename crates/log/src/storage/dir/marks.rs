@@ -94,7 +94,7 @@ impl LogDir {
         self.table.lock().stale.len()
     }
 
-    /// A log in it is corrupt: the directory can only be stopped uncleanly, so that the next start looks
+    /// A log in it is corrupt or could not be closed: the directory can only be stopped uncleanly, so that the next start looks
     /// again.
     pub(in crate::storage) fn note_fault(&self, tp: &TopicPartition) {
         self.table.lock().faulty.insert(tp.clone());

@@ -41,6 +41,8 @@ pub(in crate::storage) enum Purpose {
     /// Appends that were accepted into a tail before the disk was full. They hold back the high watermark, and with it any deletion
     /// of their segment.
     Tail,
+    /// The indexes and the producer snapshot of a log that is closed. Without them the next start has to recover the directory.
+    Shutdown,
     /// A roll, so that the active segment can be uploaded.
     UploadRoll,
     /// An append to `__remote_log_metadata`, which every upload needs.
@@ -55,7 +57,7 @@ impl Purpose {
     /// The part of a reserve of `bytes` that this purpose must leave.
     pub(super) fn floor(self, bytes: u64) -> u64 {
         let eighths = match self {
-            Purpose::Tail => 6,
+            Purpose::Tail | Purpose::Shutdown => 6,
             Purpose::UploadRoll => 5,
             Purpose::RemoteLogMetadata => 3,
             Purpose::Deletion => 1,

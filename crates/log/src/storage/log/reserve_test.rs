@@ -152,8 +152,8 @@ fn remote_log_metadata_uses_a_part_of_the_reserve_and_leaves_the_rest_for_deleti
 }
 
 /// The high watermark could otherwise never pass these records, and their segment could never be deleted.
-#[test]
-fn appends_that_wait_in_a_tail_are_written_from_the_reserve() {
+/// A log whose last appends wait in its tail.
+fn with_tail() -> Bench {
     Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
     let mut bench = Bench::new(1 << 30);
     let config = JournalConfig {
@@ -169,6 +169,12 @@ fn appends_that_wait_in_a_tail_are_written_from_the_reserve() {
         append(&mut bench.log, &batch(LARGE, NOW)).unwrap();
     }
     assert!(bench.log.log_dir().tail_memory_bytes() > 0);
+    bench
+}
+
+#[test]
+fn appends_that_wait_in_a_tail_are_written_from_the_reserve() {
+    let mut bench = with_tail();
     bench.disk.set_capacity(Some(bench.disk.used()));
 
     bench.log.sync_now().unwrap();
@@ -191,6 +197,15 @@ fn retention_on_a_full_disk_deletes_up_to_a_high_watermark_that_stands_still() {
     assert_eq!(start_after_retention(&mut bench, EXPIRED), high_watermark);
     let end = bench.log.log_end_offset();
     assert_contiguous(&read_all(&mut bench.log, high_watermark, 1 << 20), high_watermark, end);
+
+    bench.disk.set_capacity(None);
+    bench.maintain();
+    append(&mut bench.log, &batch(1, NOW)).unwrap();
+    assert_eq!(
+        bench.log.delete_old_segments(EXPIRED, end).unwrap(),
+        1,
+        "the append went to the expired segment"
+    );
 }
 
 #[test]
@@ -243,4 +258,26 @@ fn a_reserve_that_cannot_be_allocated_stops_no_append() {
     manager.tick(NOW);
     fill(&mut log, 1);
     assert!(!log.log_dir().has_reserve_for_uploads() && !log.log_dir().is_full());
+}
+
+#[test]
+fn a_shutdown_on_a_full_disk_is_clean_only_if_every_log_was_closed() {
+    for has_reserve in [true, false] {
+        let Bench { disk, manager, mut log, .. } = with_tail();
+        log.sync_now().unwrap();
+        let (config, end) = (Arc::clone(log.config()), log.log_end_offset());
+        if !has_reserve {
+            disk.remove_file(Path::new(RESERVE)).unwrap();
+        }
+        disk.set_capacity(Some(disk.used()));
+        assert_eq!(manager.close_logs([log]).is_ok(), has_reserve);
+        // The removal of a real journal frees enough for the remaining steps.
+        disk.set_capacity(None);
+        manager.close(1).unwrap();
+        assert_eq!(disk.exists(Path::new("/data/.kafka_cleanshutdown")), has_reserve);
+        drop(manager);
+
+        let (_manager, mut log) = log_on(&disk, config);
+        assert_contiguous(&read_all(&mut log, 0, 1 << 20), 0, end);
+    }
 }

@@ -10,6 +10,7 @@ use super::state::{Contents, JournalStep, LEADER_EPOCHS, LogEnd, LogPosition, Sy
 use super::sync_job::{SyncOutcome, SyncWork};
 use super::{Log, SyncDone, SyncJob};
 use crate::env::disk::read_exact_at;
+use crate::storage::dir::Purpose;
 use crate::storage::fault::{At, StorageError, synced, unless_full};
 use crate::storage::files::LOG;
 use crate::storage::journal::{Placement, Round};
@@ -271,6 +272,15 @@ impl Log {
         if self.condition.contents() != Contents::Open || self.is_offline() {
             return Ok(());
         }
+        let log_dir = Arc::clone(self.dir.log_dir());
+        // A synced segment can still end in padding, which a start after a clean shutdown takes for corruption.
+        log_dir
+            .with_reserve(Purpose::Shutdown, || self.finish_files())
+            .inspect_err(|_| log_dir.note_fault(self.dir.tp()))
+    }
+
+    /// May be repeated after it has found the disk full.
+    fn finish_files(&mut self) -> Result<(), StorageError> {
         // Durable records do not imply a durable producer state and indexes.
         let (end, is_touched) = (self.offsets.end(), !self.durability.is_untouched(self.offsets.end()));
         if is_touched && end > self.offsets.local_start() {

@@ -55,7 +55,7 @@ impl<'a> Retention<'a> {
         let (count, breach) = retention::breach(&infos, self.log.config(), start, high_watermark, now);
         let count = self.schedule_segments(count, breach, now)?;
         if self.log.dir().log_dir().is_full() {
-            self.schedule_committed(&infos, high_watermark, now);
+            self.schedule_committed(&infos, high_watermark, now)?;
             if self.is_active_segment_deleted() {
                 self.log.dir().reap_later();
             }
@@ -67,7 +67,12 @@ impl<'a> Retention<'a> {
     ///
     /// Followers with full disks do not fetch, so the high watermark stands still, and they may not even know its last value. They do adopt
     /// the log start offset. The follower that holds the high watermark back can then delete all it has, and resumes fetching.
-    fn schedule_committed(&mut self, infos: &[SegmentInfo], high_watermark: Offset, now: Ms) {
+    fn schedule_committed(
+        &mut self,
+        infos: &[SegmentInfo],
+        high_watermark: Offset,
+        now: Ms,
+    ) -> Result<(), StorageError> {
         let (start, end) = (self.log.offsets().next_local_start(), self.log.offsets().end());
         let (due, breach) = retention::breach(infos, self.log.config(), start, end, now);
         if start < high_watermark && infos[..due].last().is_some_and(|last| last.end > high_watermark) {
@@ -76,7 +81,12 @@ impl<'a> Retention<'a> {
                 self.log.dir().tp()
             );
             self.log.schedule_start(high_watermark);
+            if due == self.log.segments().len() {
+                // The next append would renew the expired segment.
+                unless_full(self.log.roll_to_free(Purpose::Deletion, now))?;
+            }
         }
+        Ok(())
     }
 
     /// True if the active segment has records, and all of them are below the log start offset.
