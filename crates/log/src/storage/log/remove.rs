@@ -288,7 +288,14 @@ impl Log {
     /// Opening the log may have raised its start beyond `offset` already.
     fn raise_start(&mut self, offset: Offset) {
         self.offsets.raise_start(offset.max(self.offsets.log_start()));
-        self.epochs.truncate_from_start(self.offsets.log_start());
+        self.forget_deleted_epochs();
+    }
+
+    /// A crash can bring back the durable log start offset, and a tiered log finds its remote segments only by their leader epochs.
+    fn forget_deleted_epochs(&mut self) {
+        let start = self.offsets.log_start();
+        let is_tiered = self.offsets.is_tiered();
+        self.epochs.truncate_from_start(if is_tiered { start.min(self.dir.durable_start()) } else { start });
     }
 
     /// Has the next checkpoint store `offset` as the log start offset. It takes effect with [`Log::apply_scheduled_start`].
@@ -301,6 +308,8 @@ impl Log {
     pub(in crate::storage) fn apply_scheduled_start(&mut self, durable: Offset) {
         if (self.offsets.log_start() + 1..=durable).contains(&self.offsets.scheduled_start()) {
             self.raise_start(self.offsets.scheduled_start());
+        } else if self.offsets.is_tiered() {
+            self.forget_deleted_epochs();
         }
     }
 
@@ -309,6 +318,7 @@ impl Log {
         if self.offsets.is_tiered() && !is_tiered {
             self.ready()?;
             self.raise_start(self.offsets.local_start());
+            self.epochs.truncate_from_start(self.offsets.log_start());
             self.dir.note_start(self.offsets.next_log_start());
         }
         self.offsets.set_tiered(is_tiered);

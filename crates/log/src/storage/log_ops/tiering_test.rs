@@ -358,3 +358,19 @@ fn an_export_describes_the_segment_and_detects_corruption() {
         disk.rot(path, byte, 0);
     }
 }
+
+#[test]
+fn a_crash_that_undoes_a_deletion_keeps_the_leader_epochs_of_its_records() {
+    let disk = SimDisk::new();
+    let (manager, mut log) = filled(&disk, TRANSACTIONS);
+    evict(&mut log, 1).unwrap();
+    log.advance_log_start_offset(END - 1).unwrap();
+    log.begin_epoch(TRANSACTIONS).unwrap();
+    log.sync_now().unwrap();
+    drop((manager, log));
+    disk.kill();
+
+    let (_manager, mut log) = open(&disk);
+    assert_eq!(log.epoch_for_offset(LOG_START).unwrap(), Some(0));
+    assert_eq!(log.log_start_offset(), LOG_START);
+}
