@@ -206,6 +206,8 @@ async fn connect_and_plan(
     manifest: &Manifest,
 ) -> Result<(AdminClient, Plan), ApplyError> {
     let client = AdminClient::connect(cx.env, settings).await?;
+    // A plan from stale metadata could find nothing to change, or prune the wrong objects.
+    client.require_current_metadata().await?;
     let planner = Planner {
         env: cx.env,
         client: &client,

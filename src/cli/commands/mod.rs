@@ -79,10 +79,12 @@ impl Context<'_> {
     }
 
     pub(super) async fn connect(&self) -> Result<AdminClient, AdminError> {
-        if self.connection.waits_for_broker {
-            return startup_wait::connect(self).await;
-        }
-        AdminClient::connect(self.env, &self.settings()?).await
+        let client = match self.connection.waits_for_broker {
+            true => startup_wait::connect(self).await?,
+            false => AdminClient::connect(self.env, &self.settings()?).await?,
+        };
+        client.stale_metadata_warning().inspect(|warning| self.out.warn_once(warning));
+        Ok(client)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections to brokers, version negotiation and retries.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
@@ -23,6 +24,10 @@ use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, MetadataReques
 use crate::types::{ErrorCode, Ms, NodeId};
 use crate::wire::versions;
 
+/// The software name in ApiVersions.
+pub const CLIENT_SOFTWARE_NAME: &str = "ottla";
+/// How long the other addresses are waited for after a broker with stale metadata has responded.
+const CURRENT_BROKER_WAIT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lets a broker report its own timeout before the client gives up on the connection.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
@@ -313,6 +318,26 @@ impl AdminClient {
         Ok(link)
     }
 
+    /// Describes the bootstrap server if its metadata may be stale.
+    pub fn stale_metadata_warning(&self) -> Option<String> {
+        let link = self.links.lock().get(&Target::Any).cloned().filter(|it| it.may_be_stale())?;
+        Some(format!(
+            "{} has no contact with a controller, so its metadata may be stale. Name another broker with --bootstrap-server",
+            link.address
+        ))
+    }
+
+    /// Fails unless a bootstrap server has current metadata within the time of a failover.
+    pub async fn require_current_metadata(&self) -> Result<(), AdminError> {
+        self.retrying(async || {
+            self.link(Target::Any).await?;
+            let Some(why) = self.stale_metadata_warning() else { return Ok(()) };
+            self.links.lock().remove(&Target::Any);
+            Err(AdminError::Unreachable(why))
+        })
+        .await
+    }
+
     /// Sends the requests for [`Target::Any`] to `broker`, until that connection ends.
     pub async fn prefer_broker(&self, broker: NodeId) -> Result<(), AdminError> {
         let link = self.link(Target::Broker(broker)).await?;
@@ -357,8 +382,8 @@ impl AdminClient {
         true
     }
 
-    /// Connects to the address that responds first. `failures` collects the unreachable ones. Another error is returned at
-    /// once if `fails_fast`, and otherwise only if no address works.
+    /// Connects to the address that responds first, preferably with current metadata. `failures` collects the unreachable ones. Another
+    /// error is returned at once if `fails_fast`, and otherwise only if no address works.
     async fn open_first(
         &self,
         addresses: &[Address],
@@ -370,6 +395,15 @@ impl AdminClient {
             addresses.iter().map(async |it| (it, self.open(it).await)).collect();
         while let Some((address, opened)) = attempts.next().await {
             match opened {
+                Ok(stale) if stale.may_be_stale() => {
+                    let mut others =
+                        attempts.filter_map(|(_, it)| ready(it.ok().filter(|it| !it.may_be_stale())));
+                    return Ok(timeout(CURRENT_BROKER_WAIT, others.next())
+                        .await
+                        .ok()
+                        .flatten()
+                        .or(Some(stale)));
+                }
                 Ok(link) => return Ok(Some(link)),
                 Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
                 Err(error) if fails_fast => return Err(error),
@@ -454,6 +488,11 @@ impl Link {
         !self.connection.is_closed() && self.replace_at.is_none_or(|at| Instant::now() < at)
     }
 
+    /// An ottla broker that is cut off reports its features with an unknown epoch. Kafka reports none with that epoch.
+    fn may_be_stale(&self) -> bool {
+        self.api_versions.finalized_features_epoch < 0 && !self.api_versions.finalized_features.is_empty()
+    }
+
     async fn cluster_id(&self, deadline: Instant) -> Result<String, String> {
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         // Every broker since Kafka 2.4 supports version 9.
@@ -471,7 +510,7 @@ impl Link {
     ) -> Result<Link, AdminError> {
         let Dialed { connection, address, session_lifetime } = dialed;
         let request = ApiVersionsRequest {
-            client_software_name: StrBytes::from_static_str("ottla"),
+            client_software_name: StrBytes::from_static_str(CLIENT_SOFTWARE_NAME),
             client_software_version: StrBytes::from_static_str(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };

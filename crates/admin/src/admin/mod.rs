@@ -53,7 +53,7 @@ pub mod transactions;
 pub mod users;
 pub mod voters;
 
-pub use client::{AdminClient, Dialed, Dialer, Target};
+pub use client::{AdminClient, CLIENT_SOFTWARE_NAME, Dialed, Dialer, Target};
 pub use error::{AdminError, KafkaError};
 pub use routing::CoordinatorKind;
 pub use settings::{Address, ClientSettings};

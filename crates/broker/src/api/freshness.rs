@@ -8,7 +8,9 @@
 //!
 //! * One that was open before is closed without a response. Its client knows other brokers, and keeps what they have told it.
 //! * One that was opened since is served. Its client may have no other broker, and needs this one's list of brokers and the partitions
-//!   that it still serves. The response denies no topic, and names this broker as leader only where that is confirmed.
+//!   that it still serves. The response denies no topic and no leader, because clients take either as final.
+//!
+//! ottla's own clients learn from ApiVersions that the metadata may be stale, and prefer another broker.
 
 use std::time::Duration;
 
@@ -36,7 +38,7 @@ pub(super) enum MetadataSeen {
 impl Broker {
     /// A broker in controlled shutdown gives its lease up while it still receives the metadata. Its clients are just then looking for
     /// the new leaders, and must not wait.
-    fn may_have_stale_metadata(&self) -> bool {
+    pub(super) fn may_have_stale_metadata(&self) -> bool {
         self.replicas.may_be_cut_off()
             && !self.image().brokers().get(self.config.node_id).is_some_and(|it| it.in_controlled_shutdown)
     }

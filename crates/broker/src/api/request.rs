@@ -330,9 +330,12 @@ impl Broker {
         self.metadata.load_full()
     }
 
-    /// False if `leader` is this broker, and it may have been replaced without knowing it.
+    /// False if `leader` is this broker, and it does not serve the partition. A broker that is cut off names itself all the same: the
+    /// partition probably has a leader, and kafkajs discards a response that denies one, with the addresses of the other brokers.
     pub(super) fn may_name_leader(&self, topic: TopicId, index: PartitionIndex, leader: NodeId) -> bool {
-        leader != self.config.node_id || self.replicas.check_lease_by_id(topic, index).is_ok()
+        leader != self.config.node_id
+            || self.replicas.check_lease_by_id(topic, index).is_ok()
+            || self.may_have_stale_metadata()
     }
 
     /// A broker that clients can be sent to: this one if it is up, or any other.

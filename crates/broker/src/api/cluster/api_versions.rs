@@ -1,5 +1,6 @@
 //! ApiVersions: what is served, and which features are in force (KIP-35, KIP-511, KIP-584).
 
+use crate::admin::CLIENT_SOFTWARE_NAME;
 use crate::api::session;
 use crate::api::{Answer, Api, On, RequestContext, Response, registry};
 use crate::controller::decide::features::kraft_version;
@@ -64,7 +65,11 @@ impl Api for ApiVersions {
                 max_version: feature.max,
             })
             .collect();
-        response.finalized_features_epoch = image.offset();
+        // Only ottla's clients get the unknown epoch, because the Java producer would change its transaction protocol.
+        let reports_stale = &*request.client_software_name == CLIENT_SOFTWARE_NAME
+            && !cx.connection.listener.is_controller
+            && cx.broker.may_have_stale_metadata();
+        response.finalized_features_epoch = if reports_stale { -1 } else { image.offset() };
         let voters = (KRAFT_VERSION, kraft_version(&image, &cx.broker.layers.load()));
         let others = image.features().iter().map(|(name, level)| (&**name, level));
         response.finalized_features = others

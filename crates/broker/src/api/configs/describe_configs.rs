@@ -50,7 +50,8 @@ impl Api for DescribeConfigs {
         let image = cx.broker.image();
         let node = cx.broker.config.node_id;
         let layers = image.configs().over(&cx.broker.layers.load(), node);
-        let view = View { image: &image, layers: &layers, node };
+        let unknown_topic = cx.unknown_topic_error(ErrorCode::UnknownTopicOrPartition);
+        let view = View { image: &image, layers: &layers, node, unknown_topic };
         let mut results = Vec::with_capacity(request.resources.len());
         for resource in request.resources {
             if results.len() % AT_ONCE == AT_ONCE - 1 {
@@ -114,6 +115,8 @@ struct View<'a> {
     image: &'a MetadataImage,
     layers: &'a Layers,
     node: NodeId,
+    /// The error for a topic that the image lacks.
+    unknown_topic: ErrorCode,
 }
 
 impl View<'_> {
@@ -126,7 +129,7 @@ impl View<'_> {
                     return Err(ApiError::new(ErrorCode::InvalidTopicException, why));
                 }
                 if self.image.topics().get(name).is_none() {
-                    return Err(ErrorCode::UnknownTopicOrPartition.into());
+                    return Err(self.unknown_topic.into());
                 }
                 Ok(self.layers.topic_entries(&enforced(self.layers, name, own(ResourceType::Topic))))
             }

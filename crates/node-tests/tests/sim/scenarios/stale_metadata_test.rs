@@ -5,7 +5,7 @@ use std::io;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::scenario::{BROKERS, ms, name, outcome, with_controllers};
+use super::scenario::{BROKERS, connect_admin, ms, name, outcome, with_controllers};
 use crate::schema::api::describe_topic_partitions_request::TopicRequest;
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{
@@ -96,7 +96,7 @@ fn a_broker_that_is_cut_off_sends_its_clients_away_and_tells_new_ones_only_what_
             assert!(entrance.leader(&mut client, OFFSETS).await.is_err(), "{entrance:?}");
             assert_eq!(
                 entrance.leader(&mut cluster.client(1).await, OFFSETS).await.unwrap(),
-                Ok(-1),
+                Ok(if matches!(entrance, Entrance::FindCoordinator) { -1 } else { 1 }),
                 "{entrance:?}"
             );
         }
@@ -127,5 +127,23 @@ fn metadata_is_served_at_once_while_the_controller_is_down() {
             assert!(began.elapsed() < ms(100), "{:?}", began.elapsed());
             sleep(ms(100)).await;
         }
+    });
+}
+
+#[test]
+fn the_command_line_avoids_a_broker_that_is_cut_off_or_reports_it() {
+    with_controllers(&[CONTROLLER], async |cluster| {
+        cluster.cut(1, &[2, 3, CONTROLLER]);
+        sleep(ms(4000)).await;
+        let net = cluster.hosts[&1].net.host("operator");
+        // The broker that is cut off responds first.
+        net.set_round_trip(&cluster.hosts[&2].net, 100);
+        assert_eq!(connect_admin(net, &[1, 2]).await.stale_metadata_warning(), None);
+
+        let admin = cluster.admin(1).await;
+        assert!(admin.stale_metadata_warning().is_some());
+        assert!(admin.require_current_metadata().await.unwrap_err().to_string().contains("may be stale"));
+        cluster.heal();
+        admin.require_current_metadata().await.unwrap();
     });
 }
