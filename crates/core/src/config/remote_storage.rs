@@ -291,6 +291,8 @@ fn add_environment(bucket: &mut Bucket, layers: &Layers) {
     let has_own_keys = has_option(&bucket.options, "access_key_id");
     let variables = layers.environment().filter(|(name, _)| name.starts_with(prefix));
     let variables = variables.filter(|(name, _)| !(has_own_keys && *name == "AWS_SESSION_TOKEN"));
+    // Compose files and Helm charts pass an unset value as an empty variable.
+    let variables = variables.filter(|(_, value)| !value.trim().is_empty());
     // A variable that is filled from a file or a Kubernetes Secret often ends with a newline.
     bucket
         .defaults
@@ -325,9 +327,14 @@ fn check_encryption(bucket: &Bucket) -> Result<(), ConfigError> {
         [("sse_kms_key_id", &["aws:kms", "aws:kms:dsse"]), ("sse_customer_key_base64", &["sse-c"])];
     for (key, kinds) in keys {
         if bucket.provider == Provider::S3 && bucket.option(key).is_some() && !kinds.contains(&kind) {
+            let caveat = if kinds == ["sse-c"] {
+                ". Objects that the store already has cannot be read with sse-c"
+            } else {
+                ""
+            };
             return Err(ConfigError::Conflict(format!(
                 "{OPTION_PREFIX}{key} or AWS_{} is set, but objects would not be encrypted with that key. Set \
-                 {OPTION_PREFIX}server_side_encryption to {}, or remove the key",
+                 {OPTION_PREFIX}server_side_encryption to {}, or remove the key{caveat}",
                 key.to_ascii_uppercase(),
                 kinds.join(" or ")
             )));

@@ -97,8 +97,12 @@ fn an_http_endpoint_needs_both_keys() {
 
 #[test]
 fn whitespace_around_a_variable_is_removed() {
-    let variables =
-        [("AWS_ACCESS_KEY_ID", "id\n"), ("AWS_SECRET_ACCESS_KEY", " s\r\n"), ("AWS_REGION", "r\n")];
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "id\n"),
+        ("AWS_SECRET_ACCESS_KEY", " s\r\n"),
+        ("AWS_REGION", "r\n"),
+        ("AWS_SERVER_SIDE_ENCRYPTION", "\n"),
+    ];
     let environment =
         variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let expected = props("aws_access_key_id=id aws_secret_access_key=s aws_region=r");

@@ -179,7 +179,11 @@ fn server_config(
 
 /// The system's CAs. One that cannot be used is skipped, because the operator has not chosen it.
 pub(super) fn system_roots() -> Vec<rustls::pki_types::CertificateDer<'static>> {
-    let mut roots = rustls_native_certs::load_native_certs().certs;
+    let loaded = rustls_native_certs::load_native_certs();
+    if let Some(error) = loaded.errors.first() {
+        tracing::warn!("Failed to load some of the system's CA certificates: {error}");
+    }
+    let mut roots = loaded.certs;
     roots.retain(|der| Certificate::parse(der).is_ok());
     roots
 }

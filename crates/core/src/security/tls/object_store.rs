@@ -33,7 +33,7 @@ pub fn secure_bucket(env: &Env, bucket: &mut Bucket) -> Result<(), String> {
     let needs_no_roots = ["allow_http", "use_emulator", "allow_invalid_certificates"];
     if roots.is_empty() && !needs_no_roots.iter().any(|name| bucket.is_on(name)) {
         return Err(
-            "the system has no root certificates. Install ca-certificates or set SSL_CERT_FILE".into()
+            "the system has no root certificates. Install ca-certificates or set SSL_CERT_FILE to a plain PEM file. For a private CA, set remote.storage.option.ca_bundle".into()
         );
     }
     let trust = Trust::new(roots).map_err(|why| format!("a trusted certificate is invalid: {why}"))?;
