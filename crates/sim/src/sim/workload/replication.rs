@@ -14,6 +14,12 @@ pub(in crate::sim) struct Replication {
     pub(super) min_isr: Option<u64>,
 }
 
+impl Replication {
+    pub(super) fn needs_every_replica(&self) -> bool {
+        self.factor > 1 && self.min_isr.is_some_and(|min_isr| min_isr >= self.factor as u64)
+    }
+}
+
 impl Context {
     /// Corrupt records can be repaired only if two other replicas have them.
     pub(super) fn draws_replication(&self) -> bool {

@@ -12,6 +12,7 @@ use crate::sim::disk::SimDisk;
 use crate::sim::model::{Slot, topic_name};
 use crate::sim::node::LOG_DIRS;
 use crate::sim::runner::PROGRESS;
+use crate::types::Offset;
 
 /// How long a disk is full before its node is killed, and from the next start on before anything goes.
 pub const FULL: Duration = Duration::from_secs(2);
@@ -22,6 +23,8 @@ const LOOK: Duration = Duration::from_millis(50);
 struct Closed {
     slot: Slot,
     logs: Vec<PathBuf>,
+    /// The base offset of the segment after each of `logs`.
+    ends: Vec<Offset>,
     /// How many of their indexes take room. That is what there is to write down that the segments go.
     indexes: usize,
 }
@@ -32,9 +35,14 @@ pub async fn is_made(disk: &SimDisk, cx: &Context) -> Result<(), String> {
     let mut doomed: Vec<Closed> = found.map_err(|e| e.to_string())?.into_iter().flatten().collect();
     if cx.options.trims {
         doomed.retain(|closed| closed.indexes > 0);
-        for Closed { slot, .. } in &doomed {
-            let removed = timeout(PROGRESS, trim::remove_all(cx, *slot)).await;
-            removed.map_err(|_| format!("{slot:?}: records cannot be removed while a disk is full"))?;
+        for Closed { slot, logs, ends, .. } in &mut doomed {
+            let removed = timeout(PROGRESS, trim::remove_committed(cx, *slot)).await;
+            let start =
+                removed.map_err(|_| format!("{slot:?}: records cannot be removed while a disk is full"))?;
+            // The full replica stops the high watermark, and DeleteRecords cannot remove the records above that.
+            if cx.replication(slot.0).needs_every_replica() {
+                logs.truncate(ends.partition_point(|end| *end <= start));
+            }
         }
     } else if !is_enough_for_retention(cx, &doomed) {
         doomed.clear();
@@ -70,11 +78,12 @@ fn closed(disk: &SimDisk, slot: Slot) -> io::Result<Vec<Closed>> {
         };
         let logs = files.iter().filter(|file| file.name.ends_with(".log"));
         let mut logs: Vec<PathBuf> = logs.map(|file| dir.join(&file.name)).collect();
+        let ends = logs.iter().skip(1).filter_map(|log| log.file_stem()?.to_str()?.parse().ok()).collect();
         // The last one is written to.
         logs.pop();
         let indexes = logs.iter().flat_map(|log| ["index", "timeindex"].map(|kind| log.with_extension(kind)));
         let indexes = indexes.filter(|index| disk.metadata(index).is_ok_and(|found| found.len > 0)).count();
-        found.push(Closed { slot, logs, indexes });
+        found.push(Closed { slot, logs, ends, indexes });
     }
     Ok(found)
 }

@@ -37,12 +37,17 @@ async fn trim(cx: &Context, client: &mut Routed, rng: &mut Rng) -> io::Result<()
 
 /// Removes all that is in a partition. Tries until it has.
 pub async fn remove_all(cx: &Context, slot: Slot) {
+    remove_committed(cx, slot).await;
+}
+
+/// [`remove_all`], which returns the offset below which the records are removed.
+pub(super) async fn remove_committed(cx: &Context, slot: Slot) -> Offset {
     loop {
         let Some(mut client) = cx.connect().await else { continue };
         if let Ok(end) = end_of(cx, &mut client, slot).await
             && remove(cx, &mut client, slot, end).await.is_ok()
         {
-            return;
+            return end;
         }
         sleep(BACKOFF).await;
     }
