@@ -161,6 +161,17 @@ def test_alerts_health_and_logs_follow_faults(monitored):
     until("the cluster is healthy", lambda: all(node_get(node, "/health/cluster").status == 200 for node in cluster.nodes))
 
 
+def test_the_last_isr_member_of_a_partition_that_needs_both_replicas_must_not_stop(ends):
+    cluster = ends(Cluster("last-member", controllers=1))
+    _, second, third = cluster.nodes
+    enable_http(second)
+    cluster.start()
+    create_topics(cluster, "pair", assignment=[[2, 3]], config={"min.insync.replicas": "2"})
+    until("it may stop", lambda: node_get(second, "/health/safe-to-stop").status == 200)
+    third.stop()
+    until("it must not stop", lambda: node_get(second, "/health/safe-to-stop").codes() == ["min_isr"])
+
+
 def test_a_log_directory_that_is_unusable_at_startup_counts_as_offline(new_broker, tmp_path):
     (tmp_path / "file").touch()
     node = new_broker("unusable-directory", start=False)

@@ -387,6 +387,10 @@ impl LogDirsState {
     /// an older controller ignores it.
     #[doc(hidden)]
     pub const HAS_RESERVE: Uuid = Uuid::from_u128(99);
+    /// Among the `full` directories, says that one of them is reported for the first time. The broker then keeps its leaderships: followers
+    /// whose disks have filled too lack its last records, and have to leave the ISRs first.
+    #[doc(hidden)]
+    pub const IS_NEWLY_FULL: Uuid = Uuid::from_u128(98);
 }
 
 /// New in-sync replicas of a partition, as its leader wants them.

@@ -131,8 +131,9 @@ fn classify<const N: usize>(
 fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Verdict {
     let [avoidable, unavoidable] = classify(image, layers, |partition, min_isr| {
         let is_needed = partition.isr.contains(&me) && partition.isr.len() <= min_isr;
-        let has_spare_replica = partition.replicas.len() > min_isr;
-        [is_needed && has_spare_replica, is_needed && !has_spare_replica]
+        // Below the minimum ISR this broker may have the only copy of acks=1 records, and a replica without them may return first.
+        let should_wait = partition.replicas.len() > min_isr || partition.isr.len() < min_isr;
+        [is_needed && should_wait, is_needed && !should_wait]
     });
     Verdict {
         reasons: avoidable.reason("min_isr", "Would fall below min.insync.replicas").into_iter().collect(),

@@ -1,6 +1,9 @@
 //! Applies the replication rates of [`super::throttle`] to one partition.
+//!
+//! A follower that has caught up holds the high watermark before it is in the ISR. Neither side throttles it, or `acks=all` writes would
+//! wait for the rate that other partitions use up.
 
-use super::partition::Partition;
+use super::partition::{Partition, Role};
 use super::shared::Shared;
 use super::throttle::{LOOK_FOR_ROOM_MS, Throttles, holds};
 use crate::types::{Ms, NodeId};
@@ -21,8 +24,20 @@ impl<'a> ReplicaThrottle<'a> {
         let quota = &self.shared.throttles.leader;
         quota.limited().is_some()
             && throttles_leader(self.partition)
-            && self.partition.isr().is_some_and(|isr| !isr.contains(&follower))
             && quota.holds_back_for(self.shared.now()).is_some()
+            && self.commits_without(follower)
+    }
+
+    /// True if this broker leads, and its high watermark does not wait for `node`.
+    fn commits_without(&self, node: NodeId) -> bool {
+        let Some(state) = self.partition.lock_unless_stalled() else { return false };
+        let Role::Leader(leader) = state.role() else { return false };
+        let (rules, brokers) =
+            (self.partition.rules(&self.partition.load_settings()), self.shared.brokers.load());
+        let follower = leader.followers().iter().find(|it| it.node == node);
+        follower.is_none_or(|it| {
+            !leader.waits_for(it, state.log_offsets().1, &rules, &brokers, self.shared.now())
+        })
     }
 
     /// See [`Partition::sent_to_follower`].
@@ -51,10 +66,16 @@ pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
     }
     let quota = &partition.shared().throttles.follower;
     quota.limited()?;
-    if !throttles_follower(partition) || partition.lock().may_elect(partition.shared().node_id) {
+    if !throttles_follower(partition) || may_hold_high_watermark(partition) {
         return None;
     }
     quota.holds_back_for(partition.shared().now())
+}
+
+fn may_hold_high_watermark(partition: &Partition) -> bool {
+    let (state, shared) = (partition.lock(), partition.shared());
+    state.may_elect(shared.node_id)
+        || state.caught_up_at().is_some_and(|at| shared.now() - at <= shared.lag_ms_max())
 }
 
 /// Counts fetched bytes against the follower rate.

@@ -28,8 +28,8 @@ const WAIT: Duration = Duration::from_secs(10);
 /// What heartbeats say of the directories.
 pub(super) struct LogDirsWatch {
     logs: Arc<LogManager>,
-    /// When to tell next of directories that are full.
-    full: BTreeMap<Uuid, Instant>,
+    /// When to tell next of directories that are full, and whether that is the first report.
+    full: BTreeMap<Uuid, (Instant, bool)>,
     /// The failed directories that the controller has heard of.
     known: Vec<Uuid>,
     /// Since when there is one that it has not.
@@ -67,10 +67,11 @@ impl LogDirsWatch {
             if dir.is_failed() {
                 state.offline.push(id);
             } else if dir.is_full() {
-                let next = self.full.entry(id).or_insert(now + FULL_FOR);
+                let (next, is_first) = self.full.entry(id).or_insert((now + FULL_FOR, true));
                 if *next <= now {
                     *next = now + FULL_AGAIN;
                     state.full.push(id);
+                    state.full.extend(std::mem::take(is_first).then_some(LogDirsState::IS_NEWLY_FULL));
                 }
             } else {
                 self.full.remove(&id);

@@ -56,6 +56,8 @@ pub(super) struct Electorate<'a> {
     arriving: Option<NodeId>,
     /// Counts as dead, which the image does not say yet.
     leaving: Option<NodeId>,
+    /// Is in controlled shutdown, which the image may not say yet.
+    stopping: Option<NodeId>,
     elr: bool,
     level: i16,
     layers: OnceCell<Layers>,
@@ -78,6 +80,7 @@ impl<'a> Electorate<'a> {
             facts,
             arriving: None,
             leaving: None,
+            stopping: None,
             elr: features.level(elr::FEATURE) >= 1,
             level: features.metadata_version(),
             layers: OnceCell::new(),
@@ -93,6 +96,11 @@ impl<'a> Electorate<'a> {
     /// Everybody who is alive except `broker`, which is about to go.
     pub(super) fn without(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
         Electorate { leaving: Some(broker), ..Electorate::of(facts) }
+    }
+
+    /// [`Electorate::without`] for a controlled shutdown.
+    pub(super) fn stopping(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
+        Electorate { stopping: Some(broker), ..Electorate::without(facts, broker) }
     }
 
     /// True if eligible leader replicas are on (KIP-966).
@@ -130,6 +138,7 @@ impl<'a> Electorate<'a> {
             election: Election::Online,
             untrusted: None,
             is_confirmed: false,
+            is_requested: false,
         }
     }
 
@@ -147,6 +156,11 @@ impl<'a> Electorate<'a> {
         let is_online = |dir| registration.has_online_dir(dir);
         let is_alive = registration.is_active() || self.arriving == Some(broker);
         is_alive && partition.directory_of(broker).is_none_or(is_online)
+    }
+
+    fn is_shutting_down(&self, broker: NodeId) -> bool {
+        self.stopping == Some(broker)
+            || self.facts.image.brokers().get(broker).is_some_and(|it| it.in_controlled_shutdown)
     }
 
     fn confirms_reassignments(&self, broker: NodeId) -> bool {
@@ -199,6 +213,8 @@ pub(super) struct Change<'a> {
     pub(super) untrusted: Option<NodeId>,
     /// The leader has confirmed that the `removing` replicas may be deleted.
     pub(super) is_confirmed: bool,
+    /// An operator has asked for the election.
+    pub(super) is_requested: bool,
 }
 
 impl Change<'_> {
@@ -374,10 +390,19 @@ impl Change<'_> {
         // Those that a reassignment adds may have next to nothing yet, though they come first.
         let alive = self.replicas.iter().copied().filter(|node| may_lead(*node));
         let anybody = alive.min_by_key(|node| self.adding.contains(node));
-        match anybody.filter(|_| self.election == Election::Unclean) {
+        // Its election would end the reassignment, and delete a complete replica that is only restarting.
+        let must_wait =
+            |node: &NodeId| self.adding.contains(node) && !self.is_requested && self.has_stopped_replica();
+        match anybody.filter(|node| self.election == Election::Unclean && !must_wait(node)) {
             Some(leader) => (leader, true),
             None => (NO_LEADER, false),
         }
+    }
+
+    /// True if a replica that may have every record is on a broker that has shut down gracefully, or is doing so.
+    fn has_stopped_replica(&self) -> bool {
+        let mut brokers = self.before.isr.iter().chain(&self.before.elr);
+        brokers.any(|node| self.electorate.is_shutting_down(*node))
     }
 
     /// Keeps in mind who led last while nobody is in sync (KIP-966).

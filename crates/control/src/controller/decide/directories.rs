@@ -96,6 +96,7 @@ fn without_room(facts: &Facts<'_>, broker: NodeId, full: &[Uuid]) -> Vec<Metadat
     let concerns = |p: &Partition| {
         p.isr.len() > 1
             && p.isr.contains(&broker)
+            && !(p.leader == broker && full.contains(&LogDirsState::IS_NEWLY_FULL))
             && p.directory_of(broker).is_some_and(|dir| full.contains(&dir))
     };
     let mut records = Vec::new();

@@ -80,7 +80,7 @@ fn elect_one(
         ElectionKind::Unclean => Some(Election::Unclean),
     };
     let Some(election) = election else { return Err(ErrorCode::ElectionNotNeeded.into()) };
-    hold(electorate, election, topic, index, partition).ok_or_else(|| {
+    hold(electorate, election, true, topic, index, partition).ok_or_else(|| {
         ApiError::from(match kind {
             ElectionKind::Preferred => ErrorCode::PreferredLeaderNotAvailable,
             ElectionKind::Unclean => ErrorCode::EligibleLeadersNotAvailable,
@@ -95,13 +95,14 @@ fn elect_one(
 fn hold(
     electorate: &Electorate<'_>,
     election: Election,
+    is_requested: bool,
     topic: &Topic,
     index: PartitionIndex,
     partition: &Partition,
 ) -> Option<PartitionChangeRecord> {
     let elect_in = |partition: &Partition| {
         let mut change = electorate.change(topic, index, partition);
-        change.election = election;
+        (change.election, change.is_requested) = (election, is_requested);
         change.record()
     };
     let record = elect_in(partition);
@@ -158,7 +159,7 @@ fn run_where(
             if !wanted(&|| electorate.election(topic), partition) {
                 continue;
             }
-            let Some(record) = hold(&electorate, election, topic, index, partition) else { continue };
+            let Some(record) = hold(&electorate, election, false, topic, index, partition) else { continue };
             if records.len() == ELECTIONS_PER_ROUND_MAX {
                 more = true;
                 break 'all;

@@ -375,3 +375,21 @@ fn a_replica_that_is_being_added_does_not_make_another_one_eligible() {
     cluster.alter_isr("t", 0, &[1]).unwrap();
     assert!(cluster.partition().elr.is_empty(), "the leader goes on acknowledging without broker 2");
 }
+
+#[test]
+fn a_graceful_restart_of_the_only_replica_does_not_elect_its_incomplete_copy() {
+    for is_requested in [false, true] {
+        let mut cluster = on(&[1]);
+        cluster.set(ConfigResource::topic("t"), "unclean.leader.election.enable", "true");
+        cluster.reassign(Some(&[2])).unwrap();
+        cluster.beat(1, cluster.epoch(1), false, true);
+        assert_eq!(shape(&cluster), (vec![2, 1], vec![2], vec![1], vec![1], NO_LEADER));
+        if is_requested {
+            cluster.run(Command::ElectLeaders { kind: ElectionKind::Unclean, partitions: None }).unwrap();
+            assert_eq!(shape(&cluster), (vec![2], vec![], vec![], vec![2], 2));
+        } else {
+            cluster.restart(1, true);
+            assert_eq!(shape(&cluster), (vec![2, 1], vec![2], vec![1], vec![1], 1));
+        }
+    }
+}

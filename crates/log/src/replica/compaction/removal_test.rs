@@ -331,7 +331,7 @@ async fn a_truncated_copy_of_a_compacted_log_fetches_the_replaced_values_again()
     cluster.assign(&[1, 2, 3], &[1]);
     cluster.until_in_sync(&[1, 2]).await;
     cluster.start(3);
-    cluster.elect(3, &[3]);
+    cluster.fail_over(3, &[3]);
     cluster.until_in_sync(&[1, 2, 3]).await;
     assert!(cluster.keeps(2, &["kept", "replaced"]), "{:?}", cluster.kept(2));
     cluster.stop().await;
@@ -374,7 +374,7 @@ async fn truncate_below_compaction(stays_compacted: bool) {
     cluster.run_passes(&[1, 2]).await;
     cluster.start(3);
     (1..=3).for_each(|node| cluster.set_compacted(node, stays_compacted));
-    cluster.elect(3, &[3]);
+    cluster.fail_over(3, &[3]);
     cluster.until_in_sync(&[1, 2, 3]).await;
     assert!((1..=3).all(|node| cluster.keeps(node, &["kept", "replaced"])), "{:?}", cluster.kept(1));
     cluster.stop().await;

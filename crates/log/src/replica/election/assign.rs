@@ -59,7 +59,9 @@ pub(in crate::replica) fn assign_role(
             let recovery = TailRecovery { leader, replicas: others.map(endpoint).collect() };
             replicas.env.tasks.spawn("tail recovery", recovery.run());
         }
-        Deferral::Handover(sources) => Handover::start(leader, sources.iter().map(endpoint).collect()),
+        Deferral::Handover(sources) => {
+            Handover::start(leader, &registration.isr, sources.iter().map(endpoint).collect())
+        }
     }
 }
 

@@ -9,7 +9,8 @@
 //! 3. begins to lead. Until then no replica truncates, because none gets a response from a leader.
 //!
 //! The requests are those of [`super::tail_recovery`]. The controller does not delete the previous leader's replica meanwhile, and a
-//! broker that shuts down keeps serving them. A leader that was fenced, or has left the ISR because of its disk, is not waited for.
+//! broker that shuts down keeps serving them. A leader that was fenced is not waited for, and one that has left the ISR because of its disk
+//! only briefly.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,10 +26,11 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::following::leader_endpoint::{FetchedPartition, LeaderEndpoint};
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, State};
+use crate::replica::shared::Shared;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
-/// The longest that a partition stays without a leader for its handover.
-const HANDOVER_MAX: Duration = Duration::from_secs(10);
+/// The time for the handover from a leader that has left the ISR. A full, slow or corrupt disk can still be read, but a hung one cannot.
+const FAULTY_DISK_WAIT: Duration = Duration::from_secs(1);
 /// Requests wait this long for a handover, which usually takes one or two round trips. A client that is rejected backs off for longer.
 const REQUESTS_WAIT: Duration = Duration::from_millis(100);
 /// The pause before a request is repeated. It doubles each time.
@@ -48,6 +50,12 @@ enum Query {
     Records(Offset, LeaderEpoch),
 }
 
+/// The longest that a partition stays without a leader for a handover that makes progress. An ISR member can lag by one and a half times
+/// `replica.lag.time.max.ms`.
+fn handover_max(shared: &Shared) -> Duration {
+    Duration::from_millis(shared.lag_ms_max().unsigned_abs().saturating_mul(2).clamp(10_000, 600_000))
+}
+
 /// The running replicas that may have acknowledged records which this one lacks. `state` still has the registration before `elected`.
 pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &Registration) -> Vec<NodeId> {
     let (me, brokers) = (partition.shared().node_id, partition.shared().brokers.load());
@@ -63,9 +71,10 @@ pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &R
     let is_only_one =
         state.is_validated_in(before.leader_epoch) && elected.leader_epoch == before.leader_epoch + 1;
     let is_running = |node: &NodeId| {
-        brokers
-            .get(*node)
-            .is_some_and(|it| it.in_controlled_shutdown || (!it.fenced && elected.isr.contains(node)))
+        brokers.get(*node).is_some_and(|it| {
+            it.in_controlled_shutdown
+                || (!it.fenced && (*node == before.leader || elected.isr.contains(node)))
+        })
     };
     let others =
         elected.replicas.iter().copied().filter(|node| !is_only_one && ![me, before.leader].contains(node));
@@ -80,17 +89,19 @@ pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &R
 /// The task of one partition in one leader epoch.
 pub(super) struct Handover {
     leader: DeferredLeader,
-    deadline: Instant,
+    /// The ISR of the election.
+    isr: Box<[NodeId]>,
+    began: Instant,
 }
 
 impl Handover {
-    pub(super) fn start(leader: DeferredLeader, sources: Vec<Source>) {
+    pub(super) fn start(leader: DeferredLeader, isr: &[NodeId], sources: Vec<Source>) {
         let partition = Arc::clone(&leader.partition);
         // The previous leaders can be asked to step down at the same time.
         partition.shared().predecessors.begin();
         partition.state_lock().begin_role_change();
         let own_end = partition.log_offsets().1;
-        let handover = Handover { leader, deadline: Instant::now() + HANDOVER_MAX };
+        let handover = Handover { leader, isr: isr.into(), began: Instant::now() };
         partition.shared().tasks.clone().spawn("leader handover", async move {
             let mut running = pin!(handover.run(own_end, &sources));
             let is_done = timeout(REQUESTS_WAIT, &mut running).await.is_ok();
@@ -171,7 +182,7 @@ impl Handover {
             let from = single_fetch(partition.key(), epoch, offset, last_epoch).partitions.remove(0);
             let mut response = shared.handovers.fetch(&shared.tasks, source, from);
             let response = loop {
-                if Instant::now() >= deadline.min(self.deadline)
+                if Instant::now() >= deadline.min(self.deadline_for(source.0))
                     || !self.is_current()
                     || self.is_gone(source.0, failures)
                 {
@@ -209,6 +220,17 @@ impl Handover {
         }
     }
 
+    fn deadline_for(&self, node: NodeId) -> Instant {
+        let shared = self.leader.partition.shared();
+        let is_shutting_down = shared.brokers.load().get(node).is_some_and(|it| it.in_controlled_shutdown);
+        self.began
+            + if is_shutting_down || self.isr.contains(&node) {
+                handover_max(shared)
+            } else {
+                FAULTY_DISK_WAIT
+            }
+    }
+
     /// A broker that shuts down is fenced before it exits. One request can fail on a connection to its previous process.
     fn is_gone(&self, node: NodeId, failures: u32) -> bool {
         let brokers = self.leader.partition.shared().brokers.load();
@@ -234,7 +256,8 @@ pub(in crate::replica) async fn until_handed_over(replicas: &ReplicaManager) {
         });
         let Some(first) = partitions.first() else { return };
         let (now, last_read) = (replicas.now(), replicas.shared.handovers.last_read().max(began));
-        if now - last_read >= RESPONSE_WAIT.as_millis() as Ms || now - began >= HANDOVER_MAX.as_millis() as Ms
+        if now - last_read >= RESPONSE_WAIT.as_millis() as Ms
+            || now - began >= handover_max(&replicas.shared).as_millis() as Ms
         {
             return tracing::warn!(
                 "Shutting down although the new leaders of {} partitions, such as {}, have not shown that they have the last records. \

@@ -18,7 +18,8 @@ use crate::types::{Ms, NodeId, PartitionIndex, TopicId};
 
 /// How long a new leader waits for each response of the previous one, and the previous one for the next request.
 pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(3);
-const RESPONSE_BYTES_MAX: i32 = 8 << 20;
+/// A response has to arrive within [`RESPONSE_WAIT`] on a congested link too.
+const RESPONSE_BYTES_MAX: i32 = 1 << 20;
 
 type Queue = BTreeMap<(TopicId, PartitionIndex), (FetchedFrom, oneshot::Sender<FetchedPartition>)>;
 

@@ -38,19 +38,29 @@ async fn a_previous_leader_that_has_not_applied_the_election_is_waited_for_up_to
     cluster.state.lock().cut_off.clear();
     let began = Instant::now();
     cluster.until("the handover", |cluster| cluster.partition(2).is_leader()).await;
-    assert!((RESPONSE_WAIT..HANDOVER_MAX).contains(&began.elapsed()), "{:?}", began.elapsed());
+    assert!((RESPONSE_WAIT..2 * RESPONSE_WAIT).contains(&began.elapsed()), "{:?}", began.elapsed());
     cluster.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_fenced_or_has_left_the_isr_is_not_waited_for() {
-    for is_fenced in [false, true] {
+async fn a_fenced_leader_is_not_waited_for() {
+    let cluster = with_unreplicated_tail().await;
+    cluster.crash(1, false).await;
+    cluster.elect(2, &[1, 2, 3]);
+    assert!(cluster.partition(2).is_leader());
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_left_the_isr_hands_over_if_it_responds_soon() {
+    for responds in [true, false] {
         let cluster = with_unreplicated_tail().await;
-        if is_fenced {
-            cluster.crash(1, false).await;
-        }
-        cluster.elect(2, if is_fenced { &[1, 2, 3] } else { &[2, 3] });
-        assert!(cluster.partition(2).is_leader());
+        let (records, began) = (cluster.content(1), Instant::now());
+        cluster.elect(2, &[2, 3]);
+        cluster.state.lock().cut_off = if responds { Vec::new() } else { vec![2] };
+        cluster.until("the handover", |cluster| cluster.partition(2).is_leader()).await;
+        assert!(began.elapsed() < 2 * FAULTY_DISK_WAIT, "{:?}", began.elapsed());
+        assert_eq!(cluster.content(2) == records, responds);
         cluster.stop().await;
     }
 }

@@ -105,8 +105,9 @@ pub(super) struct Fetcher {
     pub(super) awaiting_check: BTreeSet<Key>,
     /// When it is asked again what the leader has deleted of logs without room.
     pub(super) starts_due: Ms,
-    /// Partitions that cannot be followed for want of room, each with the epoch: a damaged log has to be cut first.
-    pub(super) without_room: BTreeMap<Key, (Arc<Partition>, LeaderEpoch)>,
+    /// Partitions that cannot be followed yet, with their leader epochs. A corrupt log has to be truncated first, which waits for disk
+    /// space and for the end of its handover.
+    pub(super) postponed: BTreeMap<Key, (Arc<Partition>, LeaderEpoch)>,
     /// When they are looked at again.
     pub(super) room_due: Ms,
     /// Since when every fetch has failed, if the last one did.
@@ -136,7 +137,7 @@ impl Fetcher {
             behind_local_start: BTreeSet::new(),
             awaiting_check: BTreeSet::new(),
             starts_due: 0,
-            without_room: BTreeMap::new(),
+            postponed: BTreeMap::new(),
             room_due: 0,
             silent_since: None,
             repeats: Repeats::default(),
@@ -150,7 +151,7 @@ impl Fetcher {
     async fn run(mut self) {
         loop {
             self.take_changes().await;
-            self.look_for_room().await;
+            self.follow_postponed().await;
             self.ask_bounds().await;
             self.ask_starts().await;
             if !self.behind_local_start.is_empty() || !self.awaiting_check.is_empty() {
@@ -174,7 +175,7 @@ impl Fetcher {
             Next::Fetch { .. } => Some(fetch_delay(&f.partition).map_or(Ms::MIN, |ms| now + ms)),
             Next::Bounds => Some(Ms::MIN),
         });
-        let due = due.chain((!self.without_room.is_empty()).then_some(self.room_due));
+        let due = due.chain((!self.postponed.is_empty()).then_some(self.room_due));
         let told = self.inbox.wake.notified();
         match due.min() {
             None => told.await,
@@ -195,7 +196,7 @@ impl Fetcher {
             }
         }
         for (key, change) in changes {
-            self.without_room.remove(&key);
+            self.postponed.remove(&key);
             match change {
                 Change::Follow(partition, epoch) => self.follow(key, partition, epoch, 0).await,
                 Change::Leave => self.drop_out(key),
@@ -228,6 +229,11 @@ impl Fetcher {
         if partition.is_damaged() {
             self.drop_out(key);
             Repair::new(&partition).leave_if_damaged();
+            if partition.lock().is_handing_over() {
+                // The repair would truncate the last records, which the new leader has yet to fetch.
+                self.postponed.insert(key, (partition, epoch));
+                return;
+            }
             let cut = Arc::clone(&partition);
             let may_go_on =
                 self.blocking(move || FollowerReplica::new(&cut, epoch).cut_damage(leader_start)).await;
@@ -239,7 +245,7 @@ impl Fetcher {
                 self.drop_out(key);
                 tracing::debug!("Cannot follow {} in epoch {epoch}: {why:?}", partition.name());
                 if matches!(why, FollowError::NoRoom) {
-                    self.without_room.insert(key, (partition, epoch));
+                    self.postponed.insert(key, (partition, epoch));
                 }
                 return;
             }

@@ -121,6 +121,9 @@ impl<'a> FollowerReplica<'a> {
         let view = view(&mut state).map_err(|fault| self.failed(&mut state, &fault))?;
         if view.end >= took.high_watermark {
             state.admission_checks_mut().end_lag();
+            if !state.may_elect(self.partition.shared().node_id) {
+                state.on_caught_up(self.partition.shared().now());
+            }
         }
         let sync = state.needs_sync_after_append(self.partition.load_settings().durability);
         self.partition.unlock(state, sync);

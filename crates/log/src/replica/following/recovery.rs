@@ -23,20 +23,27 @@ fn asked_of(key: Key, partition: &Partition, leader_epoch: LeaderEpoch) -> Asked
 }
 
 impl Fetcher {
-    /// Follows partitions for which there was no room, once there is some, or their leader has deleted what takes it.
-    pub(super) async fn look_for_room(&mut self) {
-        if self.without_room.is_empty() || self.fetchers.shared.now() < self.room_due {
+    /// Tries again to follow the partitions that lacked disk space, or whose repair waits for the end of a handover.
+    pub(super) async fn follow_postponed(&mut self) {
+        if self.postponed.is_empty() || self.fetchers.shared.now() < self.room_due {
             return;
         }
-        let waiting = self.without_room.iter();
+        let waiting = self.postponed.iter();
         let asked: Vec<Asked> =
             waiting.map(|(key, (partition, epoch))| asked_of(*key, partition, *epoch)).collect();
         // Who does not answer has deleted nothing, as far as is known.
         let mut answers = self.endpoint.bounds(&asked).await.unwrap_or_default().into_iter();
-        for (key, (partition, epoch)) in std::mem::take(&mut self.without_room) {
-            let leader_start = answers.next().and_then(Result::ok).map_or(0, |(start, _)| start);
+        for (key, (partition, epoch)) in std::mem::take(&mut self.postponed) {
+            let bounds = answers.next().and_then(Result::ok);
+            // A broker reports the bounds only once it leads.
+            if bounds.is_some()
+                && let Ok(mut state) = FollowerReplica::new(&partition, epoch).lock()
+            {
+                state.end_handover();
+            }
+            let leader_start = bounds.map_or(0, |(start, _)| start);
             if partition.log_dir().is_full() && leader_start <= partition.log_offsets().0 {
-                self.without_room.insert(key, (partition, epoch));
+                self.postponed.insert(key, (partition, epoch));
             } else {
                 self.follow(key, partition, epoch, leader_start).await;
             }

@@ -106,7 +106,7 @@ async fn a_corrupt_offset_in_the_last_batch_is_found() {
 async fn the_only_in_sync_replica_serves_the_batches_around_a_corrupt_one_and_is_repaired_later() {
     let cluster = with_flipped_bit(100, 12, HEADER_BYTES + 9, 0).await;
     cluster.state.lock().cut_off.extend([1, 2]);
-    cluster.elect(3, &[3]);
+    cluster.fail_over(3, &[3]);
     assert_eq!(consume(&cluster, 13).await, None);
     assert_eq!(consume(&cluster, 0).await, Some(12));
     cluster.state.lock().cut_off.clear();
@@ -117,7 +117,7 @@ async fn the_only_in_sync_replica_serves_the_batches_around_a_corrupt_one_and_is
 async fn a_socket_thread_does_not_verify_and_verified_bytes_are_not_read_again() {
     let cluster = with_flipped_bit(10_000, 19, HEADER_BYTES + 9, 0).await;
     cluster.state.lock().cut_off.extend([1, 2]);
-    cluster.elect(3, &[3]);
+    cluster.fail_over(3, &[3]);
     let partition = cluster.partition(3);
     let hot = Read { waits_for: WaitsFor::Nothing, bytes_max: 100_000, ..consumer_read(0, true) };
     assert!(partition.read(&hot).is_cold);

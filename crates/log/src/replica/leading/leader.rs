@@ -394,10 +394,7 @@ impl Leader {
             if Bug::AcksWithoutFollowers.is_planted() || self.is_dropped_early(follower.node) {
                 continue;
             }
-            if counted < lowest
-                && (self.isr.may_contain(follower.node)
-                    || (follower.is_caught_up(local.log_end, rules, now) && may_join(follower, brokers)))
-            {
+            if counted < lowest && self.waits_for(follower, local.log_end, rules, brokers, now) {
                 lowest = counted;
             }
         }
@@ -408,6 +405,19 @@ impl Leader {
             "an electable replica lacks records below the high watermark {lowest}: {self:?}"
         );
         (lowest >= 0).then_some(lowest)
+    }
+
+    /// True if the high watermark does not pass `follower`.
+    pub(in crate::replica) fn waits_for(
+        &self,
+        follower: &Follower,
+        log_end: Offset,
+        rules: &Rules,
+        brokers: &Brokers,
+        now: Ms,
+    ) -> bool {
+        self.isr.may_contain(follower.node)
+            || (follower.is_caught_up(log_end, rules, now) && may_join(follower, brokers))
     }
 
     /// A bug: true of a replica that the leader wants to be without, before the controller has agreed.

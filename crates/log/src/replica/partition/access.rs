@@ -125,6 +125,20 @@ impl State {
             && self.follower.has_leader_tail()
     }
 
+    /// Records that the successor leads, and fetches nothing more from this replica.
+    pub(in crate::replica) fn end_handover(&mut self) {
+        self.follower.end_handover();
+    }
+
+    /// Records that the log has reached the leader's high watermark while this replica is outside the ISR.
+    pub(in crate::replica) fn on_caught_up(&mut self, now: Ms) {
+        self.follower.on_caught_up(now);
+    }
+
+    pub(in crate::replica) fn caught_up_at(&self) -> Option<Ms> {
+        self.follower.caught_up_at()
+    }
+
     /// How many offsets the log was behind the leader's high watermark at the last fetch.
     pub(in crate::replica) fn follower_lag(&self) -> u32 {
         self.follower.lag()

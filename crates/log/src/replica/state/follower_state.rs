@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::replica::following::sync_notices::SyncNotices;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, Ms, Offset, PartitionIndex, TopicId};
 
 const NOT_VALIDATED: LeaderEpoch = -1;
 
@@ -13,13 +13,21 @@ pub(in crate::replica) struct FollowerState {
     notices: Option<Arc<SyncNotices>>,
     validated_epoch: LeaderEpoch,
     lag: u32,
+    /// When a fetch last took the log to the leader's high watermark while the replica was outside the ISR.
+    caught_up_at: Option<Ms>,
     /// This replica has led, and no later leader is known to have its uncommitted records.
     has_leader_tail: bool,
 }
 
 impl FollowerState {
     pub(in crate::replica) fn new() -> FollowerState {
-        FollowerState { notices: None, validated_epoch: NOT_VALIDATED, lag: 0, has_leader_tail: false }
+        FollowerState {
+            notices: None,
+            validated_epoch: NOT_VALIDATED,
+            lag: 0,
+            caught_up_at: None,
+            has_leader_tail: false,
+        }
     }
 
     pub(in crate::replica) fn notices(&self) -> Option<&Arc<SyncNotices>> {
@@ -43,6 +51,10 @@ impl FollowerState {
     /// Records the end of a leader epoch in which this replica has led.
     pub(in crate::replica) fn on_step_down(&mut self, has_uncommitted_records: bool) {
         self.has_leader_tail = has_uncommitted_records;
+    }
+
+    pub(in crate::replica) fn end_handover(&mut self) {
+        self.has_leader_tail = false;
     }
 
     pub(in crate::replica) fn has_leader_tail(&self) -> bool {
@@ -72,6 +84,14 @@ impl FollowerState {
     /// How many offsets the log was behind the leader's high watermark at the last fetch.
     pub(in crate::replica) fn lag(&self) -> u32 {
         self.lag
+    }
+
+    pub(in crate::replica) fn on_caught_up(&mut self, now: Ms) {
+        self.caught_up_at = Some(now);
+    }
+
+    pub(in crate::replica) fn caught_up_at(&self) -> Option<Ms> {
+        self.caught_up_at
     }
 
     /// Keeps a queued sync notice from being sent once the log may be truncated.

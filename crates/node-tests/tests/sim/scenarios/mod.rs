@@ -21,6 +21,9 @@ mod log_dirs;
 #[path = "old_metadata_test.rs"]
 mod old_metadata;
 
+#[path = "planned_change_test.rs"]
+mod planned_change;
+
 #[path = "probe_load_test.rs"]
 mod probe_load;
 
