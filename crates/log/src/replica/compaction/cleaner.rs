@@ -128,6 +128,9 @@ impl LogCleaner {
     /// The log that is to be compacted next. A log directory whose disk hangs is left out.
     async fn dirtiest(self: &Arc<Self>) -> Option<Candidate> {
         self.cleaner.retain(|name| self.replicas.partition(&name.topic, name.partition).is_ok());
+        self.cleaner.resume_where(|name| {
+            self.replicas.partition(&name.topic, name.partition).is_ok_and(|it| !it.log_dir().is_full())
+        });
         let (mut found, mut ratio_max) = (None::<Candidate>, 0.0_f64);
         for dir in self.replicas.logs.dirs().iter().filter(|dir| !self.cleaner.is_stuck(dir.path())) {
             let (this, dir, now) = (Arc::clone(self), Arc::clone(dir), self.replicas.env.clock.now());
@@ -179,6 +182,7 @@ impl LogCleaner {
         let (this, name) = (Arc::clone(self), partition.name());
         let busy = self.cleaner.occupy(name.clone());
         self.replicas.env.tasks.spawn("log compaction", async move {
+            let was_full = partition.log_dir().is_full();
             let outcome = this.compact(&partition).await;
             if outcome.is_err() {
                 let dir = partition.log_dir().path().to_owned();
@@ -191,6 +195,9 @@ impl LogCleaner {
                 this.in_pass(&partition, move |partition| verify_after(partition, &fault)).await;
             }
             let is_news = this.cleaner.conclude(&name, outcome, (this.settings)().backoff);
+            if was_full {
+                this.cleaner.await_space(&name);
+            }
             // Other logs need not wait until this one was read through, which may take hours.
             drop(busy);
             if is_damaged && is_news {

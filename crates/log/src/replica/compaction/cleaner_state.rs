@@ -75,6 +75,7 @@ struct Rest {
     until: Instant,
     /// How often in a row it could not be compacted.
     failures: u32,
+    awaits_space: bool,
 }
 
 /// How a pass has ended, if nothing was wrong.
@@ -173,8 +174,26 @@ impl Cleaner {
                 (REST_MIN.saturating_mul(1 << failures.min(10)).min(REST_MAX), failures + 1)
             }
         };
-        state.resting.insert(name.clone(), Rest { until: Instant::now() + pause, failures });
+        state
+            .resting
+            .insert(name.clone(), Rest { until: Instant::now() + pause, failures, awaits_space: false });
         is_news
+    }
+
+    /// Records that the pass which has just ended began on a full disk. A pass that fills the disk by itself keeps its whole pause.
+    pub(super) fn await_space(&self, name: &TopicPartition) {
+        if let Some(rest) = self.state.lock().resting.get_mut(name) {
+            rest.awaits_space = true;
+        }
+    }
+
+    /// Ends the pauses of the logs whose disks have space again, before producers fill them once more.
+    pub(super) fn resume_where(&self, has_space: impl Fn(&TopicPartition) -> bool) {
+        for (name, rest) in &mut self.state.lock().resting {
+            if rest.awaits_space && has_space(name) {
+                rest.until = Instant::now();
+            }
+        }
     }
 
     /// Counts bytes that were read and written, and says when a pass may go on.

@@ -22,6 +22,14 @@ async fn a_log_that_cannot_be_compacted_rests_longer_each_time_and_holds_up_no_o
         assert!(cleaner.is_free(&log));
         pause *= 2;
     }
+    cleaner.conclude(&log, no_room(), BACKOFF);
+    cleaner.resume_where(|_| true);
+    assert!(!cleaner.is_free(&log), "the pass itself has filled the disk");
+    cleaner.await_space(&log);
+    for has_space in [false, true] {
+        cleaner.resume_where(|_| has_space);
+        assert_eq!(cleaner.is_free(&log), has_space);
+    }
     assert!(!cleaner.conclude(&log, Ok(End::Done(2, 1)), BACKOFF));
     assert!(cleaner.is_free(&log));
     assert!(cleaner.conclude(&log, no_room(), BACKOFF), "all is forgotten once it has gone well");

@@ -84,6 +84,9 @@ impl Manager {
                 return Err(dir.offline());
             }
             if let Some(tp) = dir.unclosed_log() {
+                if dir.is_full() {
+                    return Err(StorageError::Full { path: dir.path_of(&tp) });
+                }
                 let cause = std::io::Error::other("the log is corrupt or its sync has not finished");
                 return Err(StorageError::io(&dir.path_of(&tp), cause));
             }
