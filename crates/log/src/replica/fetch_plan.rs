@@ -419,7 +419,8 @@ impl FetchPlan {
             None => {}
         }
         if self.follower.is_some() {
-            ReplicaThrottle::new(partition).sent_to_follower(read.records_len());
+            ReplicaThrottle::new(partition)
+                .sent_to_follower(self.follower.map(|(node, _)| node), read.records_len());
             let is_uncached = |it: &FileSlice| !it.is_new && !it.file.is_resident(it.position, it.len.into());
             if self.targets[index].has_sibling_dirs() && read.records.as_ref().is_some_and(is_uncached) {
                 reads.is_cold = true;

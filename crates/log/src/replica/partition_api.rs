@@ -56,7 +56,7 @@ impl Partition {
 
     /// So many bytes of records go to a follower.
     pub fn sent_to_follower(&self, bytes: u32) {
-        ReplicaThrottle::new(self).sent_to_follower(bytes)
+        ReplicaThrottle::new(self).sent_to_follower(None, bytes)
     }
 
     #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Applies the replication rates of [`super::throttle`] to one partition.
 //!
 //! A follower that has caught up holds the high watermark before it is in the ISR. Neither side throttles it, or `acks=all` writes would
-//! wait for the rate that other partitions use up.
+//! wait for the rate that other partitions use up. Only what is throttled counts against a rate, or the traffic of the ISR could stop a move.
 
 use super::partition::{Partition, Role};
 use super::shared::Shared;
@@ -25,13 +25,17 @@ impl<'a> ReplicaThrottle<'a> {
         quota.limited().is_some()
             && throttles_leader(self.partition)
             && quota.holds_back_for(self.shared.now()).is_some()
-            && self.commits_without(follower)
+            && self.applies_to(follower)
     }
 
     /// True if this broker leads, and its high watermark does not wait for `node`.
-    fn commits_without(&self, node: NodeId) -> bool {
+    fn applies_to(&self, node: NodeId) -> bool {
         let Some(state) = self.partition.lock_unless_stalled() else { return false };
         let Role::Leader(leader) = state.role() else { return false };
+        // A replica that restarts during a reassignment must not stay out of the ISR until that ends.
+        if state.registration().is_some_and(|it| !it.adding.is_empty() && !it.adding.contains(&node)) {
+            return false;
+        }
         let (rules, brokers) =
             (self.partition.rules(&self.partition.load_settings()), self.shared.brokers.load());
         let follower = leader.followers().iter().find(|it| it.node == node);
@@ -40,10 +44,14 @@ impl<'a> ReplicaThrottle<'a> {
         })
     }
 
-    /// See [`Partition::sent_to_follower`].
-    pub(super) fn sent_to_follower(&self, bytes: u32) {
+    /// See [`Partition::sent_to_follower`]. The bytes of an unnamed follower always count.
+    pub(super) fn sent_to_follower(&self, follower: Option<NodeId>, bytes: u32) {
         let quota = &self.shared.throttles.leader;
-        if bytes > 0 && quota.limited().is_some() && throttles_leader(self.partition) {
+        if bytes > 0
+            && quota.limited().is_some()
+            && throttles_leader(self.partition)
+            && follower.is_none_or(|it| self.applies_to(it))
+        {
             quota.take(i64::from(bytes), self.shared.now());
         }
     }
@@ -81,7 +89,11 @@ fn may_hold_high_watermark(partition: &Partition) -> bool {
 /// Counts fetched bytes against the follower rate.
 pub(super) fn record_fetched(partition: &Partition, bytes: usize) {
     let quota = &partition.shared().throttles.follower;
-    if bytes > 0 && quota.limited().is_some() && throttles_follower(partition) {
+    if bytes > 0
+        && quota.limited().is_some()
+        && throttles_follower(partition)
+        && !may_hold_high_watermark(partition)
+    {
         quota.take(bytes as i64, partition.shared().now());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A broker has two rates, `leader.replication.throttled.rate` for what it sends and `follower.replication.throttled.rate`
 //! for what it fetches; topics name the replicas that they hold. Records of those count, and while the rate is exceeded
-//! they are not sent or fetched, unless the follower is in sync: what acknowledgements wait for is never held back. Kafka
+//! they are not sent or fetched, with the exceptions in [`super::replica_throttle`]. Kafka
 //! measures the rate over eleven seconds; here it is a bucket that fills at the rate, which comes to the same in the
 //! long run and never stands still for seconds.
 

@@ -60,7 +60,8 @@ pub(in crate::replica) fn assign_role(
             replicas.env.tasks.spawn("tail recovery", recovery.run());
         }
         Deferral::Handover(sources) => {
-            Handover::start(leader, &registration.isr, sources.iter().map(endpoint).collect())
+            let isr = registration.isr.iter().filter(|&&node| node != replicas.node_id);
+            Handover::start(leader, isr.map(endpoint).collect(), sources.iter().map(endpoint).collect())
         }
     }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::env::{Clock, block_in_place, shortage};
 use crate::replica::following::leader_endpoint::{FetchedFrom, FetchedPartition, FollowerFetchRequest};
+use crate::replica::leading::leader::Proposal;
 use crate::replica::partition::{Partition, Role, State};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use crate::wire::batch::Batch;
 
 /// The size of one fetch.
@@ -41,6 +42,17 @@ impl DeferredLeader {
             tracing::warn!("Failed to restore the end of {}: {error}", self.partition.name());
         });
         bytes.is_ok_and(|bytes| bytes > 0) && state.take_over(fetched.high_watermark, start).is_ok()
+    }
+
+    /// Asks the controller to take this replica out of the ISR, and so to elect another, if the ISR still has `ahead`. Blocks.
+    pub(super) fn leave_isr_to(&self, ahead: NodeId) {
+        let registration = self.with_state(|state| state.registration().cloned()).flatten();
+        let Some(registration) = registration.filter(|it| it.isr.contains(&ahead)) else { return };
+        let (shared, name) = (self.partition.shared(), self.partition.name());
+        tracing::info!(
+            "Leaving the ISR of {name} instead of leading it: this replica lags behind replica {ahead}"
+        );
+        shared.isr_changes.add(Arc::clone(&self.partition), Proposal::without(shared.node_id, &registration));
     }
 
     /// Begins to lead, unless a later election has replaced this one.

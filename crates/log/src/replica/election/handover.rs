@@ -12,6 +12,7 @@
 //! broker that shuts down keeps serving them. A leader that was fenced is not waited for, and one that has left the ISR because of its disk
 //! only briefly.
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
 /// The time for the handover from a leader that has left the ISR. A full, slow or corrupt disk can still be read, but a hung one cannot.
 const FAULTY_DISK_WAIT: Duration = Duration::from_secs(1);
+/// A replica that has copied for this long lets a more advanced one lead.
+const STEP_ASIDE_AFTER: Duration = Duration::from_secs(2);
 /// Requests wait this long for a handover, which usually takes one or two round trips. A client that is rejected backs off for longer.
 const REQUESTS_WAIT: Duration = Duration::from_millis(100);
 /// The pause before a request is repeated. It doubles each time.
@@ -89,19 +92,19 @@ pub(super) fn previous_leaders(partition: &Partition, state: &State, elected: &R
 /// The task of one partition in one leader epoch.
 pub(super) struct Handover {
     leader: DeferredLeader,
-    /// The ISR of the election.
-    isr: Box<[NodeId]>,
+    /// The other members of the ISR at the election.
+    isr: Vec<Source>,
     began: Instant,
 }
 
 impl Handover {
-    pub(super) fn start(leader: DeferredLeader, isr: &[NodeId], sources: Vec<Source>) {
+    pub(super) fn start(leader: DeferredLeader, isr: Vec<Source>, sources: Vec<Source>) {
         let partition = Arc::clone(&leader.partition);
         // The previous leaders can be asked to step down at the same time.
         partition.shared().predecessors.begin();
         partition.state_lock().begin_role_change();
         let own_end = partition.log_offsets().1;
-        let handover = Handover { leader, isr: isr.into(), began: Instant::now() };
+        let handover = Handover { leader, isr, began: Instant::now() };
         partition.shared().tasks.clone().spawn("leader handover", async move {
             let mut running = pin!(handover.run(own_end, &sources));
             let is_done = timeout(REQUESTS_WAIT, &mut running).await.is_ok();
@@ -116,13 +119,21 @@ impl Handover {
         let name = self.leader.partition.name();
         for source in sources {
             let node = source.0;
-            let reported = self.fetch(source, Query::LogEnd).await.and_then(|it| it.diverging);
-            match reported {
-                Some((_, end)) => {
-                    while own_end < end
-                        && let Some(next) = self.copy_from(source).await
-                    {
-                        own_end = next;
+            match self.log_end_of(source).await {
+                Some(end) => {
+                    // Under load even a follower that keeps up lacks the last few records.
+                    let nearly_all = end - end.saturating_sub(own_end) / 4;
+                    let copying = async {
+                        while own_end < end
+                            && let Some(next) = self.copy_from(source).await
+                        {
+                            own_end = next;
+                        }
+                    };
+                    tokio::select! {
+                        biased;
+                        () = copying => {}
+                        never = self.step_aside_if_slow(node, nearly_all) => match never {},
                     }
                     if own_end < end && self.is_current() {
                         tracing::warn!(
@@ -140,6 +151,25 @@ impl Handover {
         }
         let leader = self.leader.clone();
         self.leader.partition.dir_work().run_write(move || leader.finish()).await;
+    }
+
+    /// Leaves the ISR if the copy takes long, and another member has the log of `source` up to `end`. The controller knows no offsets, so it
+    /// may have elected the only member that lags. The copy continues until the next election.
+    async fn step_aside_if_slow(&self, source: NodeId, end: Offset) -> Infallible {
+        loop {
+            sleep(STEP_ASIDE_AFTER).await;
+            for member in &self.isr {
+                if member.0 == source || self.log_end_of(member).await >= Some(end) {
+                    let (leader, ahead) = (self.leader.clone(), member.0);
+                    self.leader.partition.dir_work().run_read(move || leader.leave_isr_to(ahead)).await;
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn log_end_of(&self, source: &Source) -> Option<Offset> {
+        self.fetch(source, Query::LogEnd).await?.diverging.map(|(_, end)| end)
     }
 
     /// Appends the next records of `source`, and returns the new log end offset. `None` if its log does not continue this one.
@@ -224,7 +254,7 @@ impl Handover {
         let shared = self.leader.partition.shared();
         let is_shutting_down = shared.brokers.load().get(node).is_some_and(|it| it.in_controlled_shutdown);
         self.began
-            + if is_shutting_down || self.isr.contains(&node) {
+            + if is_shutting_down || self.isr.iter().any(|it| it.0 == node) {
                 handover_max(shared)
             } else {
                 FAULTY_DISK_WAIT

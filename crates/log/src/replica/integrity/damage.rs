@@ -101,11 +101,8 @@ impl<'a> Repair<'a> {
         if !state.is_corrupt() || !registration.isr.contains(&me) {
             return;
         }
-        let isr: Vec<_> =
-            registration.isr.iter().filter(|&&node| node != me).map(|&node| (node, -1)).collect();
-        if !isr.is_empty() {
-            let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
-            let proposal = Proposal { leader_epoch, partition_epoch, isr };
+        let proposal = Proposal::without(me, registration);
+        if !proposal.isr.is_empty() {
             self.shared.isr_changes.add(Arc::clone(self.partition), proposal);
         }
     }

@@ -223,6 +223,18 @@ pub struct Proposal {
     pub isr: Vec<(NodeId, BrokerEpoch)>,
 }
 
+impl Proposal {
+    /// The change with which the replica on `node` takes itself out of the ISR.
+    pub(in crate::replica) fn without(node: NodeId, registration: &Registration) -> Proposal {
+        let isr = registration.isr.iter().filter(|it| **it != node).map(|it| (*it, -1)).collect();
+        Proposal {
+            leader_epoch: registration.leader_epoch,
+            partition_epoch: registration.partition_epoch,
+            isr,
+        }
+    }
+}
+
 /// The partition as the controller says it is after a proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Altered {

@@ -100,13 +100,7 @@ impl SlowDiskWatch {
             {
                 return None;
             }
-            let isr = registration.isr.iter().filter(|node| **node != me).map(|node| (*node, -1)).collect();
-            let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
-            Some(IsrChange {
-                topic_id,
-                partition: index,
-                proposal: Proposal { leader_epoch, partition_epoch, isr },
-            })
+            Some(IsrChange { topic_id, partition: index, proposal: Proposal::without(me, registration) })
         };
         if self.pace.is_slow_now() {
             self.partitions(replicas).iter().filter_map(change).collect()

@@ -1,11 +1,12 @@
 //! Elections and reassignments that meet a lagging, throttled, full or corrupt replica.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::leaders::ask;
-use super::scenario::{Scenario, ms, name, produce, with_controllers};
+use super::scenario::{BROKERS, Scenario, ms, name, produce, with_controllers};
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
 use crate::env::disk::read_file;
 use crate::metadata::Partition;
@@ -113,19 +114,46 @@ fn a_reassignment_keeps_an_intact_copy_of_a_corrupt_batch() {
     }
 }
 
-#[test]
-fn a_handover_continues_for_as_long_as_the_new_leader_lags() {
-    with_controllers(&[CONTROLLER], async |cluster| {
-        cluster.hosts[&1].net.set_round_trip(&cluster.hosts[&2].net, 100);
-        for _ in 0..25 {
-            assert!(produce_large(cluster, "t", 600_000).await);
-        }
-        let (successor, began) = (cluster.replicas(2).partition("t", 0).unwrap(), Instant::now());
+/// Lets the `lagging` followers of `t` fall about 20 s behind, and replaces its leader. Returns the next broker that leads, and after how long.
+async fn replace_leader(cluster: &Scenario, lagging: &[NodeId], stops: bool) -> (NodeId, Duration) {
+    lagging.iter().for_each(|node| cluster.hosts[&1].net.set_round_trip(&cluster.hosts[node].net, 100));
+    for _ in 0..25 {
+        assert!(produce_large(cluster, "t", 600_000).await);
+    }
+    let (replicas, began) =
+        (BROKERS.map(|node| cluster.replicas(node).partition("t", 0).unwrap()), Instant::now());
+    if stops {
+        cluster.stop(1).await;
+    } else {
         reassign(cluster, "t", &[2, 1, 3]).await;
-        until(cluster, "t", |_| successor.is_leader()).await;
-        assert_eq!(successor.log_offsets().1, 25, "after {:?}", began.elapsed());
-        assert!(began.elapsed() > ms(10_000), "the new leader lagged by only {:?}", began.elapsed());
+    }
+    let replica = |node: NodeId| &replicas[node as usize - 1];
+    until(cluster, "t", |it| {
+        it.leader_epoch > 0 && replica(it.leader).leader_epoch() == Some(it.leader_epoch)
+    })
+    .await;
+    let leader = cluster.state(CONTROLLER, "t").0;
+    assert_eq!(replica(leader).log_offsets().1, 25, "broker {leader} after {:?}", began.elapsed());
+    (leader, began.elapsed())
+}
+
+#[test]
+fn a_handover_continues_for_as_long_as_every_follower_lags() {
+    with_controllers(&[CONTROLLER], async |cluster| {
+        let (_, pause) = replace_leader(cluster, &[2, 3], true).await;
+        assert!(pause > ms(10_000), "the followers lagged by only {pause:?}");
     });
+}
+
+#[test]
+fn an_elected_replica_that_lags_lets_one_lead_that_has_kept_up() {
+    for (stops, expected) in [(false, 1), (true, 3)] {
+        with_controllers(&[CONTROLLER], async |cluster| {
+            let (leader, pause) = replace_leader(cluster, &[2], stops).await;
+            assert!(leader == expected && pause < ms(6000), "broker {leader} after {pause:?}");
+            until(cluster, "t", |it| it.isr.contains(&2)).await;
+        });
+    }
 }
 
 #[test]
@@ -211,4 +239,31 @@ fn a_throttled_move_does_not_delay_the_writes_of_another_that_has_caught_up() {
             tokio::join!(producing, async { ask(&mut cluster.client(3).await, &moves).await.unwrap() });
         });
     }
+}
+
+#[test]
+fn a_throttle_neither_counts_nor_delays_the_replicas_that_exist() {
+    with_controllers(&[CONTROLLER], async |cluster| {
+        cluster.create_topic("pair", &[1, 2]).await;
+        set_config(cluster, ConfigKind::Broker, "1", "leader.replication.throttled.rate".into(), "100000")
+            .await;
+        set_config(cluster, ConfigKind::Topic, "pair", "leader.replication.throttled.replicas".into(), "*")
+            .await;
+        let write_a_minute_of_the_rate = async || {
+            for _ in 0..10 {
+                assert!(produce_large(cluster, "pair", 600_000).await);
+            }
+        };
+        write_a_minute_of_the_rate().await;
+        let began = Instant::now();
+        reassign(cluster, "pair", &[1, 2, 3]).await;
+        let copied = || cluster.replicas(3).partition("pair", 0).map_or(0, |it| it.log_offsets().1);
+        until(cluster, "pair", |_| copied() > 0).await;
+        cluster.stop(2).await;
+        write_a_minute_of_the_rate().await;
+        cluster.start(2).await;
+        until(cluster, "pair", |it| it.isr.contains(&2)).await;
+        assert!(began.elapsed() < ms(15_000), "{:?}", began.elapsed());
+        assert!(copied() < 5, "the new replica is not throttled");
+    });
 }
