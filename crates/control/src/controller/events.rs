@@ -220,7 +220,9 @@ fn log_partitions(delta: &MetadataDelta, image: &MetadataImage, stats: &Controll
             });
             expanded.add_if(new.isr.len() > old.isr.len(), || change(&old.isr, &new.isr));
             started.add_if(new.is_reassigning() && !old.is_reassigning(), || {
-                change(&old.replicas, &new.replicas)
+                let target: Vec<NodeId> =
+                    new.replicas.iter().copied().filter(|it| !new.removing.contains(it)).collect();
+                change(&old.replicas, &target)
             });
             ended.add_if(old.is_reassigning() && !new.is_reassigning(), || {
                 format!("{} on {}", name(), id_list(&new.replicas))

@@ -120,6 +120,10 @@ impl Partition {
     }
 }
 
+/// In place of the other members' broker epochs, says that a replica which takes itself out of the ISR has an intact log. A controller
+/// of an earlier release rejects such a change.
+pub const LEAVES_INTACT: crate::types::BrokerEpoch = -2;
+
 /// `min.insync.replicas`, capped at the replication factor. The leader and the controller must agree on it, so that the leader has
 /// stopped acknowledging before a replica outside the ISR becomes eligible (KIP-966).
 ///

@@ -52,8 +52,7 @@ pub(super) fn register(facts: &Facts<'_>, wanted: &BrokerRegistration) -> Result
                 dir => wanted.log_dirs.contains(&dir),
             };
             let is_clean = old.epoch == wanted.previous_epoch;
-            let mut records =
-                gone(facts, old.id, false, |p| is_clean && p.directory_of(old.id).is_none_or(is_here));
+            let mut records = gone(facts, old.id, |p| is_clean && p.directory_of(old.id).is_none_or(is_here));
             records.extend(deletion::distrust(facts, old.id).filter(|_| !is_clean));
             records
         }
@@ -185,7 +184,7 @@ pub(super) fn unregister(facts: &Facts<'_>, id: NodeId) -> Result<Decision, ApiE
         let message = format!("Broker ID {id} is not currently registered");
         return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));
     };
-    let mut records = gone(facts, id, false, |_| false);
+    let mut records = gone_from(facts, &Electorate::unregistering(facts, id), id, |_| false);
     records.extend(deletion::distrust(facts, id));
     records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch }.into());
     Ok(Decision { records, reply: Reply::Done })
@@ -258,7 +257,7 @@ pub(super) fn fence(facts: &Facts<'_>, id: NodeId, epoch: BrokerEpoch) -> Result
 
 /// `shuts_down` is written down too: who leads nothing is let go at once, and was not yet said to be about to leave.
 fn fence_records(facts: &Facts<'_>, broker: &Broker, shuts_down: bool) -> Vec<MetadataRecord> {
-    let mut records = gone(facts, broker.id, shuts_down, |_| true);
+    let mut records = gone(facts, broker.id, |_| true);
     let change = BrokerRegistrationChangeRecord {
         broker_id: broker.id,
         broker_epoch: broker.epoch,
@@ -286,7 +285,7 @@ fn may_shut_down(facts: &Facts<'_>, broker: &Broker, handed_over: &[PartitionCha
 
 /// While a broker shuts down it leaves in-sync replicas where others can lead, and leads on where nobody else can.
 fn hand_over(facts: &Facts<'_>, broker: NodeId) -> Vec<PartitionChangeRecord> {
-    let electorate = Electorate::stopping(facts, broker);
+    let electorate = Electorate::without(facts, broker);
     let concerns = |p: &Partition| p.leader == broker || p.isr.contains(&broker);
     let mut changes = change_where(facts, &electorate, concerns, |change| change.leave_isr(broker));
     changes.retain(|change| change.leader != NO_LEADER);
@@ -295,19 +294,21 @@ fn hand_over(facts: &Facts<'_>, broker: NodeId) -> Vec<PartitionChangeRecord> {
 
 /// A broker is gone, or about to go: it leaves the in-sync replicas and leads nothing. Where its replica is not trusted to
 /// have kept everything, it is no longer eligible either (KIP-966).
-fn gone(
+fn gone(facts: &Facts<'_>, broker: NodeId, is_trusted: impl Fn(&Partition) -> bool) -> Vec<MetadataRecord> {
+    gone_from(facts, &Electorate::without(facts, broker), broker, is_trusted)
+}
+
+fn gone_from(
     facts: &Facts<'_>,
+    electorate: &Electorate<'_>,
     broker: NodeId,
-    shuts_down: bool,
     is_trusted: impl Fn(&Partition) -> bool,
 ) -> Vec<MetadataRecord> {
-    let electorate =
-        if shuts_down { Electorate::stopping(facts, broker) } else { Electorate::without(facts, broker) };
     let is_doubtful = |p: &Partition| electorate.has_elr() && !is_trusted(p);
     let concerns = |p: &Partition| {
         p.leader == broker || p.isr.contains(&broker) || (p.elr.contains(&broker) && is_doubtful(p))
     };
-    records(change_where(facts, &electorate, concerns, |change| {
+    records(change_where(facts, electorate, concerns, |change| {
         change.leave_isr(broker);
         change.untrusted = is_doubtful(change.before()).then_some(broker);
     }))

@@ -56,8 +56,8 @@ pub(super) struct Electorate<'a> {
     arriving: Option<NodeId>,
     /// Counts as dead, which the image does not say yet.
     leaving: Option<NodeId>,
-    /// Is in controlled shutdown, which the image may not say yet.
-    stopping: Option<NodeId>,
+    /// Is unregistered, which the image does not say yet.
+    unregistered: Option<NodeId>,
     elr: bool,
     level: i16,
     layers: OnceCell<Layers>,
@@ -80,7 +80,7 @@ impl<'a> Electorate<'a> {
             facts,
             arriving: None,
             leaving: None,
-            stopping: None,
+            unregistered: None,
             elr: features.level(elr::FEATURE) >= 1,
             level: features.metadata_version(),
             layers: OnceCell::new(),
@@ -98,9 +98,9 @@ impl<'a> Electorate<'a> {
         Electorate { leaving: Some(broker), ..Electorate::of(facts) }
     }
 
-    /// [`Electorate::without`] for a controlled shutdown.
-    pub(super) fn stopping(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
-        Electorate { stopping: Some(broker), ..Electorate::without(facts, broker) }
+    /// [`Electorate::without`] for a broker that will not return.
+    pub(super) fn unregistering(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
+        Electorate { unregistered: Some(broker), ..Electorate::without(facts, broker) }
     }
 
     /// True if eligible leader replicas are on (KIP-966).
@@ -158,9 +158,8 @@ impl<'a> Electorate<'a> {
         is_alive && partition.directory_of(broker).is_none_or(is_online)
     }
 
-    fn is_shutting_down(&self, broker: NodeId) -> bool {
-        self.stopping == Some(broker)
-            || self.facts.image.brokers().get(broker).is_some_and(|it| it.in_controlled_shutdown)
+    fn is_registered(&self, broker: NodeId) -> bool {
+        self.unregistered != Some(broker) && self.facts.image.brokers().get(broker).is_some()
     }
 
     fn confirms_reassignments(&self, broker: NodeId) -> bool {
@@ -390,19 +389,18 @@ impl Change<'_> {
         // Those that a reassignment adds may have next to nothing yet, though they come first.
         let alive = self.replicas.iter().copied().filter(|node| may_lead(*node));
         let anybody = alive.min_by_key(|node| self.adding.contains(node));
-        // Its election would end the reassignment, and delete a complete replica that is only restarting.
+        // Its election would end the reassignment, and delete a complete replica that may only be restarting.
         let must_wait =
-            |node: &NodeId| self.adding.contains(node) && !self.is_requested && self.has_stopped_replica();
+            |node: &NodeId| self.adding.contains(node) && !self.is_requested && self.may_regain_replica();
         match anybody.filter(|node| self.election == Election::Unclean && !must_wait(node)) {
             Some(leader) => (leader, true),
             None => (NO_LEADER, false),
         }
     }
 
-    /// True if a replica that may have every record is on a broker that has shut down gracefully, or is doing so.
-    fn has_stopped_replica(&self) -> bool {
-        let mut brokers = self.before.isr.iter().chain(&self.before.elr);
-        brokers.any(|node| self.electorate.is_shutting_down(*node))
+    /// True if the broker of a replica from before the reassignment is still registered.
+    fn may_regain_replica(&self) -> bool {
+        self.replicas.iter().any(|node| !self.adding.contains(node) && self.electorate.is_registered(*node))
     }
 
     /// Keeps in mind who led last while nobody is in sync (KIP-966).

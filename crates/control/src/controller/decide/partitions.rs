@@ -1,5 +1,6 @@
 //! Partitions: added to topics, and their in-sync replicas changed by leaders.
 
+use crate::metadata::topics::LEAVES_INTACT;
 use crate::metadata::{NO_LEADER, Partition};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::schema::mirror::TopicState;
@@ -180,9 +181,10 @@ fn alter_one(
     if change.recovering && (isr.len() > 1 || !partition.recovering) {
         return Err(ErrorCode::InvalidRequest);
     }
+    let is_intact = leaves && change.isr.iter().all(|(_, epoch)| *epoch == LEAVES_INTACT);
     let eligible = change.isr.iter().all(|(id, epoch)| {
         facts.image.is_active(*id)
-            && facts.image.brokers().get(*id).is_some_and(|b| *epoch == -1 || b.epoch == *epoch)
+            && facts.image.brokers().get(*id).is_some_and(|b| is_intact || *epoch == -1 || b.epoch == *epoch)
             // Or it would be in sync, and yet not able to lead.
             && partition.directory_of(*id).is_some_and(|dir| electorate.is_online(*id, dir))
     });
@@ -194,8 +196,8 @@ fn alter_one(
     after.is_confirmed = is_unchanged && !partition.recovering && !partition.removing.contains(&broker);
     after.isr = isr;
     if leaves {
-        // What it has is damaged, so it is not eligible either.
-        after.untrusted = Some(broker);
+        // A replica with a faulty disk is not eligible either.
+        after.untrusted = (!is_intact).then_some(broker);
     } else {
         after.recovering = change.recovering;
     }

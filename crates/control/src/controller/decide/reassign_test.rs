@@ -219,6 +219,8 @@ fn an_unclean_election_begins_with_a_replica_that_was_there_before_if_one_is_up(
     cluster.fence(1);
     assert_eq!(shape(&cluster), (vec![3, 4, 1, 2], vec![3, 4], vec![1, 2], vec![2], 2));
     cluster.fence(2);
+    assert_eq!(cluster.partition().leader, NO_LEADER);
+    cluster.run(Command::ElectLeaders { kind: ElectionKind::Unclean, partitions: None }).unwrap();
     assert_eq!(shape(&cluster), (vec![3, 4, 1, 2], vec![3, 4], vec![1, 2], vec![3], 3));
 }
 
@@ -388,7 +390,11 @@ fn a_graceful_restart_of_the_only_replica_does_not_elect_its_incomplete_copy() {
             cluster.run(Command::ElectLeaders { kind: ElectionKind::Unclean, partitions: None }).unwrap();
             assert_eq!(shape(&cluster), (vec![2], vec![], vec![], vec![2], 2));
         } else {
-            cluster.restart(1, true);
+            // The copy is unfenced first, as can happen when the whole cluster starts.
+            cluster.fence(1);
+            cluster.register(1, true);
+            cluster.restart(2, true);
+            cluster.unfence(1);
             assert_eq!(shape(&cluster), (vec![2, 1], vec![2], vec![1], vec![1], 1));
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::env::{Clock, block_in_place, shortage};
+use crate::metadata::topics::LEAVES_INTACT;
 use crate::replica::following::leader_endpoint::{FetchedFrom, FetchedPartition, FollowerFetchRequest};
 use crate::replica::leading::leader::Proposal;
 use crate::replica::partition::{Partition, Role, State};
@@ -52,7 +53,10 @@ impl DeferredLeader {
         tracing::info!(
             "Leaving the ISR of {name} instead of leading it: this replica lags behind replica {ahead}"
         );
-        shared.isr_changes.add(Arc::clone(&self.partition), Proposal::without(shared.node_id, &registration));
+        let mut proposal = Proposal::without(shared.node_id, &registration);
+        // It has every committed record, and stays eligible if the ISR falls below its minimum.
+        proposal.isr.iter_mut().for_each(|(_, epoch)| *epoch = LEAVES_INTACT);
+        shared.isr_changes.add(Arc::clone(&self.partition), proposal);
     }
 
     /// Begins to lead, unless a later election has replaced this one.

@@ -272,6 +272,8 @@ pub struct Leader {
     /// The replicas that a reassignment is adding.
     adding: Box<[NodeId]>,
     is_removing: bool,
+    /// The metadata names eligible replicas, or has yet to show the last shrink of the ISR.
+    may_have_elr: bool,
     isr: Isr,
     followers: Box<[Follower]>,
 }
@@ -290,6 +292,7 @@ impl Leader {
             replicas: registration.replicas.len(),
             adding: registration.adding.clone(),
             is_removing: !registration.removing.is_empty(),
+            may_have_elr: !registration.elr.is_empty(),
             isr: Isr::Committed(registration.isr.clone()),
             followers: followers.collect(),
         }
@@ -303,6 +306,7 @@ impl Leader {
         }
         // A response to a proposal does not say whether it has ended a reassignment.
         (self.adding, self.is_removing) = (registration.adding.clone(), !registration.removing.is_empty());
+        self.may_have_elr = !registration.elr.is_empty();
         if registration.partition_epoch == self.partition_epoch {
             return;
         }
@@ -375,7 +379,9 @@ impl Leader {
     }
 
     fn effective_min_isr(&self, rules: &Rules) -> usize {
-        effective_min_isr(rules.min_insync_replicas, self.replicas.saturating_sub(self.adding.len()))
+        // A controller of an earlier release counts the adding replicas, and nothing may be committed that an eligible replica lacks.
+        let uncounted = if self.may_have_elr { 0 } else { self.adding.len() };
+        effective_min_isr(rules.min_insync_replicas, self.replicas.saturating_sub(uncounted))
     }
 
     /// Whether an acks=all append may be made: `NOT_ENOUGH_REPLICAS` if too few are in sync for sure.
@@ -743,6 +749,7 @@ impl Leader {
                     return AfterAnswer::AwaitMetadata;
                 }
                 self.partition_epoch = altered.partition_epoch;
+                self.may_have_elr |= matches!(self.isr, Isr::PendingShrink { .. });
                 self.isr = Isr::Committed(altered.isr.as_slice().into());
                 // This may have raised the replication factor, and the controller then applies the higher minimum ISR at once.
                 if !self.is_removing && self.adding.iter().all(|node| altered.isr.contains(node)) {

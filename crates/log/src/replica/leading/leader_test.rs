@@ -774,3 +774,22 @@ fn a_follower_with_a_slow_disk_stays_out_unless_the_minimum_isr_needs_it() {
         assert_eq!(script.fetches_synced(2, 11, Some(11)), if joins { 0 } else { 11 });
     }
 }
+
+#[test]
+fn nothing_is_committed_while_an_older_controller_may_have_made_an_adding_replica_eligible() {
+    for (elr, expected) in [(&[2][..], Err(ErrorCode::NotEnoughReplicas)), (&[], Ok(()))] {
+        let rules = Rules { min_insync_replicas: 2, ..RULES };
+        let mut script = Script::new(&[1, 2], rules, 10);
+        script.leader.update(&Registration { adding: [2, 3].into(), ..registration(&[1, 2], 5, 8) });
+        script.now += 2 * rules.lag_ms_max;
+        let proposal = script.shrink().unwrap();
+        script.leader.on_answer(&proposal, Ok(&altered(&[1], 9)));
+        assert_eq!(script.leader.check_before_append(&rules), Err(ErrorCode::NotEnoughReplicas));
+        script.leader.update(&Registration {
+            adding: [2, 3].into(),
+            elr: elr.into(),
+            ..registration(&[1], 5, 9)
+        });
+        assert_eq!(script.leader.check_before_append(&rules), expected);
+    }
+}

@@ -74,7 +74,8 @@ pub(super) fn find_end(log: &mut Recovery<'_>, clean: bool) -> Result<Walked, St
         let why = match log.end < durable_end {
             true => format!("the log ends at {}, but was durable up to {durable_end}", log.end),
             false => format!(
-                "the log ends at {}, and the journal has lost frames that may have had later records",
+                "the log ends at {}, and the journal has lost frames that may have had later records: journal.0 or journal.1 was \
+                 corrupt or missing at this start or an earlier one",
                 log.end
             ),
         };

@@ -151,6 +151,9 @@ fn an_elected_replica_that_lags_lets_one_lead_that_has_kept_up() {
         with_controllers(&[CONTROLLER], async |cluster| {
             let (leader, pause) = replace_leader(cluster, &[2], stops).await;
             assert!(leader == expected && pause < ms(6000), "broker {leader} after {pause:?}");
+            let image = cluster.image(CONTROLLER);
+            let partition = image.topics().partition("t", 0).unwrap();
+            assert!(partition.isr.len() > 1 || partition.elr.contains(&2), "{partition:?}");
             until(cluster, "t", |it| it.isr.contains(&2)).await;
         });
     }
