@@ -187,13 +187,20 @@ def test_a_tail_that_finds_the_disk_full_loses_nothing(node, kind, is_killed):
 
 
 @pytest.mark.parametrize("kind", ["tmpfs"])
-def test_a_shutdown_that_cannot_close_a_log_on_a_full_disk_exits_with_1(node, kind):
+@pytest.mark.parametrize("has_reserve", [True, False])
+def test_a_shutdown_on_a_full_disk_exits_with_1_unless_the_reserve_closes_its_logs(node, kind, has_reserve):
     writer = Writer(node, kind)
     writer.make_busy()
-    # The producer snapshot finds no space. The checkpoints do, because the journal is removed before them.
+    # A running node could allocate the reserve again.
+    node.pause()
+    if not has_reserve:
+        # The producer snapshot finds no space. The checkpoints do, because the journal is removed before them.
+        (node.data / "ottla-reserve").unlink()
     usage = shutil.disk_usage(node.data)
     run("mount", "-o", f"remount,size={usage.used}", node.data)
-    assert node.stop()[0] == 1
+    node.resume()
+    assert node.stop()[0] == (0 if has_reserve else 1)
+    assert (node.data / ".kafka_cleanshutdown").exists() == has_reserve
     run("mount", "-o", f"remount,size={usage.total}", node.data)
     node.start()
     writer.check()
