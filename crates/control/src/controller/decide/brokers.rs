@@ -257,7 +257,8 @@ pub(super) fn fence(facts: &Facts<'_>, id: NodeId, epoch: BrokerEpoch) -> Result
 
 /// `shuts_down` is written down too: who leads nothing is let go at once, and was not yet said to be about to leave.
 fn fence_records(facts: &Facts<'_>, broker: &Broker, shuts_down: bool) -> Vec<MetadataRecord> {
-    let mut records = gone(facts, broker.id, |_| true);
+    let electorate = if shuts_down { Electorate::shutting_down } else { Electorate::without };
+    let mut records = gone_from(facts, &electorate(facts, broker.id), broker.id, |_| true);
     let change = BrokerRegistrationChangeRecord {
         broker_id: broker.id,
         broker_epoch: broker.epoch,
@@ -285,7 +286,7 @@ fn may_shut_down(facts: &Facts<'_>, broker: &Broker, handed_over: &[PartitionCha
 
 /// While a broker shuts down it leaves in-sync replicas where others can lead, and leads on where nobody else can.
 fn hand_over(facts: &Facts<'_>, broker: NodeId) -> Vec<PartitionChangeRecord> {
-    let electorate = Electorate::without(facts, broker);
+    let electorate = Electorate::shutting_down(facts, broker);
     let concerns = |p: &Partition| p.leader == broker || p.isr.contains(&broker);
     let mut changes = change_where(facts, &electorate, concerns, |change| change.leave_isr(broker));
     changes.retain(|change| change.leader != NO_LEADER);

@@ -17,7 +17,7 @@ use std::cell::{Cell, OnceCell};
 use uuid::Uuid;
 
 use crate::config::Layers;
-use crate::config::internal_topics::is_always_false;
+use crate::config::internal_topics::{INTERNAL_TOPICS, is_always_false};
 use crate::config::property::Value;
 use crate::config::topic::property;
 use crate::metadata::supported::REASSIGNMENT_CONFIRMATION;
@@ -58,6 +58,8 @@ pub(super) struct Electorate<'a> {
     leaving: Option<NodeId>,
     /// Is unregistered, which the image does not say yet.
     unregistered: Option<NodeId>,
+    /// Is in a controlled shutdown, which the image does not say yet.
+    shutting_down: Option<NodeId>,
     elr: bool,
     level: i16,
     layers: OnceCell<Layers>,
@@ -81,6 +83,7 @@ impl<'a> Electorate<'a> {
             arriving: None,
             leaving: None,
             unregistered: None,
+            shutting_down: None,
             elr: features.level(elr::FEATURE) >= 1,
             level: features.metadata_version(),
             layers: OnceCell::new(),
@@ -101,6 +104,11 @@ impl<'a> Electorate<'a> {
     /// [`Electorate::without`] for a broker that will not return.
     pub(super) fn unregistering(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
         Electorate { unregistered: Some(broker), ..Electorate::without(facts, broker) }
+    }
+
+    /// [`Electorate::without`] for a controlled shutdown.
+    pub(super) fn shutting_down(facts: &'a Facts<'a>, broker: NodeId) -> Electorate<'a> {
+        Electorate { shutting_down: Some(broker), ..Electorate::without(facts, broker) }
     }
 
     /// True if eligible leader replicas are on (KIP-966).
@@ -160,6 +168,12 @@ impl<'a> Electorate<'a> {
 
     fn is_registered(&self, broker: NodeId) -> bool {
         self.unregistered != Some(broker) && self.facts.image.brokers().get(broker).is_some()
+    }
+
+    /// True from the beginning of a controlled shutdown until the broker registers again, and as it is unfenced.
+    fn is_restarting(&self, broker: NodeId) -> bool {
+        [self.shutting_down, self.arriving].contains(&Some(broker))
+            || self.facts.image.brokers().get(broker).is_some_and(|it| it.in_controlled_shutdown)
     }
 
     fn confirms_reassignments(&self, broker: NodeId) -> bool {
@@ -362,7 +376,8 @@ impl Change<'_> {
         let before = self.before;
         let may_lead = |node: NodeId| self.electorate.may_lead(before, node);
         let is_safe = |node: NodeId| {
-            let has_all = self.isr.contains(&node) || (self.isr.is_empty() && elr.contains(&node));
+            let has_all = self.isr.contains(&node)
+                || (self.isr.is_empty() && elr.contains(&node) && !self.must_await_last_leader(node, elr));
             (has_all || Bug::ElectsOutOfSync.is_planted()) && may_lead(node)
         };
         let preferred = self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
@@ -396,6 +411,21 @@ impl Change<'_> {
             Some(leader) => (leader, true),
             None => (NO_LEADER, false),
         }
+    }
+
+    /// A replica on a full disk can neither copy the `acks=1` records of a leader that restarts, nor accept writes in its place.
+    fn must_await_last_leader(&self, node: NodeId, elr: &[NodeId]) -> bool {
+        let before = self.before;
+        let last = before.last_known_elr.first().copied().unwrap_or(before.leader);
+        let prefers_availability = self.is_requested
+            || self.election == Election::Unclean
+            || INTERNAL_TOPICS.contains(&&*self.topic.name);
+        !prefers_availability
+            && last != node
+            && elr.contains(&last)
+            && self.electorate.is_restarting(last)
+            && before.directory_of(last).is_none_or(|dir| self.electorate.is_online(last, dir))
+            && before.directory_of(node).is_some_and(|dir| self.electorate.facts.live.is_full(node, dir))
     }
 
     /// True if the broker of a replica from before the reassignment is still registered.

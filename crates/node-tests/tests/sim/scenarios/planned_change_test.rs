@@ -178,20 +178,49 @@ fn a_corrupt_leader_hands_over_its_last_records_before_its_repair() {
     });
 }
 
+/// Leaves broker 1 with an `acks=1` record of `t` that its followers have no space for.
+async fn fill_all_disks(cluster: &Scenario) {
+    let fill = |node: NodeId| cluster.hosts[&node].disk.set_capacity(Some(cluster.hosts[&node].disk.used()));
+    [2, 3].into_iter().for_each(fill);
+    assert!(produce_large(cluster, "t", 100_000).await);
+    fill(1);
+    assert!(!produce_large(cluster, "t", 100_000).await);
+    until(cluster, "t", |it| it.isr.len() == 1).await;
+}
+
+#[test]
+fn a_rolling_restart_of_full_brokers_keeps_the_records_that_only_the_leader_has() {
+    for order in [[1, 2, 3], [3, 2, 1]] {
+        with_controllers(&[CONTROLLER], async |cluster| {
+            cluster.until_writable(&[1]).await;
+            fill_all_disks(cluster).await;
+            until(cluster, "t", |it| !it.elr.is_empty()).await;
+            let records = segment(cluster, 1, "t");
+            for node in order {
+                cluster.stop(node).await;
+                cluster.start(node).await;
+                until(cluster, "t", |it| it.leader > 0 && cluster.image(CONTROLLER).is_active(node)).await;
+            }
+            BROKERS.iter().for_each(|node| cluster.hosts[node].disk.set_capacity(None));
+            until(cluster, "t", |it| it.isr.len() == 3).await;
+            for node in BROKERS {
+                assert!(
+                    segment(cluster, node, "t") == records,
+                    "the log of broker {node} after restarts of {order:?}"
+                );
+            }
+        });
+    }
+}
+
 #[test]
 fn a_full_leader_is_not_replaced_by_a_follower_that_is_full_too() {
     // The order of the brokers' heartbeats depends on the moment.
     for delay_ms in (0..400).step_by(50) {
         with_controllers(&[CONTROLLER], async |cluster| {
-            let fill =
-                |node: NodeId| cluster.hosts[&node].disk.set_capacity(Some(cluster.hosts[&node].disk.used()));
             cluster.until_writable(&[1]).await;
             sleep(ms(delay_ms)).await;
-            [2, 3].into_iter().for_each(fill);
-            assert!(produce_large(cluster, "t", 100_000).await);
-            fill(1);
-            assert!(!produce_large(cluster, "t", 100_000).await);
-            until(cluster, "t", |it| it.isr.len() == 1).await;
+            fill_all_disks(cluster).await;
             assert_eq!(cluster.state(CONTROLLER, "t").0, 1, "after {delay_ms} ms");
         });
     }
