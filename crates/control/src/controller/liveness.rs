@@ -8,9 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use uuid::Uuid;
-
 use super::command::{Command, Reply};
+use super::disk_space::DiskSpace;
 use crate::metadata::MetadataImage;
 use crate::types::{Allowance, BrokerEpoch, Bug, Ms, NodeId, Offset};
 
@@ -23,8 +22,6 @@ pub const LEASE_ALONE_MS: Ms = 9000;
 const TAKINGS_PER_LEASE: Ms = 16;
 /// Takings that are told apart for each broker: those of two leases, so that the oldest ones have ended its lease.
 const TAKINGS_MAX: usize = 2 * TAKINGS_PER_LEASE as usize;
-/// A broker reports a full log directory every second. Without a report for this long, the directory has space again.
-const FULL_REPORT_MS: Ms = 3000;
 
 /// Sessions of the brokers. Times are of a clock that never jumps.
 #[derive(Clone, Debug, Default)]
@@ -36,8 +33,6 @@ pub struct Liveness {
     leaving: BTreeMap<NodeId, Offset>,
     /// Brokers that are fenced and heard, with the offset of the metadata log that each has to know before it may lead again.
     news: BTreeMap<NodeId, Offset>,
-    /// The full log directories that each broker has reported last, and when. This outlasts its session.
-    full: BTreeMap<NodeId, (Vec<Uuid>, Ms)>,
     /// How long a lease lasts, and the shortest session. Late heartbeats lengthen a broker's session up to `patience`.
     timeout: Ms,
     /// How long a broker that is heard is waited for once its lease has ended.
@@ -50,6 +45,7 @@ pub struct Liveness {
     probed_at: Option<Ms>,
     /// The voters of the quorum. The image has only the controllers that have registered.
     pub(super) voters: Vec<NodeId>,
+    pub(super) space: DiskSpace,
 }
 
 #[derive(Clone, Debug)]
@@ -121,13 +117,13 @@ impl Liveness {
             paces: BTreeMap::new(),
             leaving,
             news,
-            full: BTreeMap::new(),
             timeout,
             patience,
             rests: false,
             is_resumed: false,
             probed_at: None,
             voters: Vec::new(),
+            space: DiskSpace::default(),
         }
     }
 
@@ -150,7 +146,6 @@ impl Liveness {
                 self.heard(wanted.id, *epoch, now, wanted.id == me);
                 // A process that is new leads nothing by what an earlier one knew, nor one that registers again by what it knew before.
                 self.news.insert(wanted.id, image.offset());
-                self.note_full(wanted.id, &[], true, now);
             }
             (
                 Command::BrokerHeartbeat(beat),
@@ -158,7 +153,6 @@ impl Liveness {
             ) => {
                 self.heard(beat.id, beat.epoch, now, beat.id == me);
                 self.applied(beat.id, beat.current_offset);
-                self.note_full(beat.id, &beat.dirs.full, *is_fenced, now);
                 if *is_fenced {
                     self.news.entry(beat.id).or_insert(image.offset());
                 } else {
@@ -174,25 +168,9 @@ impl Liveness {
             (Command::UnregisterBroker(id), _) => {
                 self.forget(*id);
                 self.paces.remove(id);
-                self.full.remove(id);
             }
             _of_nobody => {}
         }
-    }
-
-    /// A broker that `is_starting` has not written yet, so it does not know whether its disks are still full.
-    fn note_full(&mut self, broker: NodeId, dirs: &[Uuid], is_starting: bool, now: Ms) {
-        match self.full.get_mut(&broker) {
-            _ if !dirs.is_empty() => drop(self.full.insert(broker, (dirs.to_vec(), now))),
-            Some((_, reported_at)) if is_starting => *reported_at = now,
-            Some((_, reported_at)) if now - *reported_at >= FULL_REPORT_MS => drop(self.full.remove(&broker)),
-            _ => {}
-        }
-    }
-
-    /// True if the broker has reported that this log directory is full.
-    pub(super) fn is_full(&self, broker: NodeId, dir: Uuid) -> bool {
-        self.full.get(&broker).is_some_and(|(dirs, _)| dirs.contains(&dir))
     }
 
     /// A broker was heard.

@@ -9,6 +9,7 @@ pub mod active;
 mod bound_command;
 pub mod command;
 pub mod decide;
+mod disk_space;
 mod events;
 pub mod gone;
 pub mod liveness;

@@ -297,6 +297,7 @@ impl Controller {
         let alone_until = if self.quorum.is_only_voter() { LEASE_ALONE_MS } else { 0 };
         let patience = self.config.patience_ms.max(alone_until);
         let mut live = Liveness::new(self.config.session_timeout_ms, patience);
+        live.space = super::disk_space::DiskSpace::unknown(image.brokers().iter().map(|broker| broker.id));
         let until = self.first_sessions_end(epoch, outage, round_trip).max(alone_until);
         for broker in image.brokers().unfenced() {
             live.expect(broker.id, broker.epoch, until, broker.id == self.own_broker());
@@ -566,6 +567,7 @@ impl Controller {
         active.stage(decision.records, pending, &self.stats)?;
         let (now, own) = (self.monotonic_ms(), self.own_broker());
         active.live.note(command, &decision.reply, &active.image, now, own);
+        active.live.space.note(command, &decision.reply, now);
         Ok(decision.reply)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::config::internal_topics::INTERNAL_TOPICS;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::snapshot::{broker_record, controller_record};
 use crate::metadata::topics::directory;
@@ -16,7 +17,7 @@ use crate::types::{BrokerEpoch, CollectBTree, ErrorCode, NodeId};
 
 use super::super::command::{ApiError, BrokerHeartbeat, BrokerRegistration, ControllerRegistration, Reply};
 use super::change::{Change, Electorate, LEADER_STAYS};
-use super::{Decision, Facts, deletion, directories};
+use super::{Decision, Facts, deletion, directories, pending};
 
 pub(super) fn register(facts: &Facts<'_>, wanted: &BrokerRegistration) -> Result<Decision, ApiError> {
     if wanted.cluster_id != facts.rules.cluster_id {
@@ -196,7 +197,7 @@ pub(super) fn heartbeat(facts: &Facts<'_>, beat: &BrokerHeartbeat) -> Result<Dec
     let mut is_fenced = broker.fenced;
     let mut should_shut_down = false;
     let mut records = directories::news(facts, broker, &beat.dirs);
-    if !records.is_empty() {
+    if !records.is_empty() || (beat.want_shut_down && has_successor_of_unknown_space(facts, beat.id)) {
         // What the broker wants to become is decided on what this makes of it, at its next heartbeat.
         let reply = Reply::BrokerHeartbeat { is_fenced, should_shut_down, lease_ms };
         return Ok(Decision { records, reply });
@@ -239,8 +240,19 @@ pub(super) fn heartbeat(facts: &Facts<'_>, beat: &BrokerHeartbeat) -> Result<Dec
         records.push(change.into());
         records.extend(back(facts, beat.id));
         is_fenced = false;
+    } else if facts.live.space.is_newly_free(beat.id) && beat.dirs.full.is_empty() {
+        records = pending::complete(facts);
     }
     Ok(Decision { records, reply: Reply::BrokerHeartbeat { is_fenced, should_shut_down, lease_ms } })
+}
+
+/// True if a replica outside the ISR would succeed `leader`, and may have no space for its last records. Its heartbeats show that in seconds.
+fn has_successor_of_unknown_space(facts: &Facts<'_>, leader: NodeId) -> bool {
+    let is_unknown = |node: &NodeId| facts.image.is_active(*node) && facts.live.space.is_unknown(*node);
+    let mut topics = facts.image.topics().iter().filter(|topic| !INTERNAL_TOPICS.contains(&&*topic.name));
+    topics.any(|topic| {
+        topic.iter().any(|(_, p)| p.leader == leader && p.isr.len() == 1 && p.elr.iter().any(is_unknown))
+    })
 }
 
 /// True if a fenced broker knows what was decided while it was: its own registration at least, and who leads what it

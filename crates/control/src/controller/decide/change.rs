@@ -170,10 +170,16 @@ impl<'a> Electorate<'a> {
         self.unregistered != Some(broker) && self.facts.image.brokers().get(broker).is_some()
     }
 
-    /// True from the beginning of a controlled shutdown until the broker registers again, and as it is unfenced.
+    /// True from the beginning of a controlled shutdown until the broker is unfenced again.
     fn is_restarting(&self, broker: NodeId) -> bool {
+        let has_session = self.facts.live.has_session(broker, self.facts.monotonic_ms);
         [self.shutting_down, self.arriving].contains(&Some(broker))
-            || self.facts.image.brokers().get(broker).is_some_and(|it| it.in_controlled_shutdown)
+            || self
+                .facts
+                .image
+                .brokers()
+                .get(broker)
+                .is_some_and(|it| it.in_controlled_shutdown || (it.fenced && has_session))
     }
 
     fn confirms_reassignments(&self, broker: NodeId) -> bool {
@@ -420,12 +426,16 @@ impl Change<'_> {
         let prefers_availability = self.is_requested
             || self.election == Election::Unclean
             || INTERNAL_TOPICS.contains(&&*self.topic.name);
+        let space = &self.electorate.facts.live.space;
+        // A running replica that was not elected before may have been full, which only the previous controller knew.
+        let may_be_full =
+            before.leader == NO_LEADER && self.electorate.arriving != Some(node) && space.is_unknown(node);
         !prefers_availability
             && last != node
             && elr.contains(&last)
             && self.electorate.is_restarting(last)
             && before.directory_of(last).is_none_or(|dir| self.electorate.is_online(last, dir))
-            && before.directory_of(node).is_some_and(|dir| self.electorate.facts.live.is_full(node, dir))
+            && (may_be_full || before.directory_of(node).is_some_and(|dir| space.is_full(node, dir)))
     }
 
     /// True if the broker of a replica from before the reassignment is still registered.

@@ -151,7 +151,6 @@ fn remote_log_metadata_uses_a_part_of_the_reserve_and_leaves_the_rest_for_deleti
     bench.assert_recovered();
 }
 
-/// The high watermark could otherwise never pass these records, and their segment could never be deleted.
 /// A log whose last appends wait in its tail.
 fn with_tail() -> Bench {
     Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
@@ -172,6 +171,7 @@ fn with_tail() -> Bench {
     bench
 }
 
+/// The high watermark could otherwise never pass these records, and their segment could never be deleted.
 #[test]
 fn appends_that_wait_in_a_tail_are_written_from_the_reserve() {
     let mut bench = with_tail();

@@ -190,7 +190,10 @@ async fn fill_all_disks(cluster: &Scenario) {
 
 #[test]
 fn a_rolling_restart_of_full_brokers_keeps_the_records_that_only_the_leader_has() {
-    for order in [[1, 2, 3], [3, 2, 1]] {
+    // A controller that restarts forgets which disks are full.
+    for (restarts_controller, order) in
+        [(false, [1, 2, 3]), (false, [3, 2, 1]), (true, [1, 2, 3]), (true, [3, 2, 1])]
+    {
         with_controllers(&[CONTROLLER], async |cluster| {
             cluster.until_writable(&[1]).await;
             fill_all_disks(cluster).await;
@@ -198,6 +201,10 @@ fn a_rolling_restart_of_full_brokers_keeps_the_records_that_only_the_leader_has(
             let records = segment(cluster, 1, "t");
             for node in order {
                 cluster.stop(node).await;
+                if restarts_controller {
+                    cluster.stop(CONTROLLER).await;
+                    cluster.start(CONTROLLER).await;
+                }
                 cluster.start(node).await;
                 until(cluster, "t", |it| it.leader > 0 && cluster.image(CONTROLLER).is_active(node)).await;
             }
@@ -211,6 +218,18 @@ fn a_rolling_restart_of_full_brokers_keeps_the_records_that_only_the_leader_has(
             }
         });
     }
+}
+
+#[test]
+fn a_follower_that_has_space_again_replaces_a_leader_that_stays_down() {
+    with_controllers(&[CONTROLLER], async |cluster| {
+        cluster.until_writable(&[1]).await;
+        fill_all_disks(cluster).await;
+        cluster.stop(1).await;
+        assert_eq!(cluster.state(CONTROLLER, "t").0, -1);
+        [2, 3].iter().for_each(|node| cluster.hosts[node].disk.set_capacity(None));
+        until(cluster, "t", |it| it.leader > 1).await;
+    });
 }
 
 #[test]
