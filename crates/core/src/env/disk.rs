@@ -162,6 +162,13 @@ pub trait File: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Starts to write the dirty pages of a range, as the kernel may at any time. It makes nothing durable, and the next sync reports its
+    /// errors. May block.
+    #[doc(hidden)]
+    fn start_write_back(&self, offset: u64, len: u64) {
+        let _: (u64, u64) = (offset, len);
+    }
+
     /// Drops a range from the page cache after writing out its dirty pages, so that reads return what the device has. Returns false if a
     /// page may have stayed. An error counts as a failed sync. Blocks.
     #[doc(hidden)]

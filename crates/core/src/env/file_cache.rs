@@ -193,7 +193,7 @@ impl CachedFile {
     }
 
     #[inline]
-    fn if_open(&self) -> Option<Arc<File>> {
+    pub(super) fn if_open(&self) -> Option<Arc<File>> {
         match &*self.descriptor.lock() {
             Descriptor::Open(file) => Some(Arc::clone(file)),
             Descriptor::Closed(_) => None,

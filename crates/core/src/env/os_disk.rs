@@ -59,6 +59,7 @@ pub(super) trait Platform: std::fmt::Debug + Send + Sync + 'static {
     fn check_write_back(file: &std::fs::File) -> io::Result<()> {
         Self::sync_data(file)
     }
+    fn start_write_back(_: &std::fs::File, _offset: u64, _len: u64) {}
     /// A platform that cannot drop pages returns false.
     fn evict(_: &std::fs::File, _offset: u64, _len: u64) -> io::Result<bool> {
         Ok(false)
@@ -392,6 +393,13 @@ impl<P: Platform> File for OsFile<P> {
             return self.sync();
         }
         self.mark.sync(&file, || self.cached.check(|| P::check_write_back(&file)))
+    }
+
+    fn start_write_back(&self, offset: u64, len: u64) {
+        // A file was synced before its descriptor was closed.
+        if let Some(file) = self.cached.if_open() {
+            P::start_write_back(&file, offset, len);
+        }
     }
 
     fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {

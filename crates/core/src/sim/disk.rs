@@ -229,6 +229,7 @@ struct State {
     syncs_all: bool,
     synced_one_by_one_max: Option<usize>,
     syncfs_calls: u64,
+    written_back_bytes: u64,
     syncfs_misses_errors: bool,
     /// Files whose next sync reports a write-back that failed during `syncfs`.
     unreported_errors: BTreeSet<Ino>,
@@ -266,6 +267,7 @@ impl SimDisk {
             syncs_all: false,
             synced_one_by_one_max: None,
             syncfs_calls: 0,
+            written_back_bytes: 0,
             syncfs_misses_errors: false,
             unreported_errors: BTreeSet::new(),
             has_room_for_names: true,
@@ -340,6 +342,12 @@ impl SimDisk {
     #[doc(hidden)]
     pub fn let_syncfs_miss_errors(&self) {
         self.state.lock().syncfs_misses_errors = true;
+    }
+
+    /// The bytes that were passed to [`File::start_write_back`].
+    #[doc(hidden)]
+    pub fn written_back_bytes(&self) -> u64 {
+        self.state.lock().written_back_bytes
     }
 
     /// How many calls of [`Disk::sync_all`] have succeeded.
@@ -1282,6 +1290,11 @@ impl File for SimFile {
             }
             Ok(())
         })
+    }
+
+    // A power loss keeps or loses any unsynced write, whether or not it was written back.
+    fn start_write_back(&self, _offset: u64, len: u64) {
+        self.disk.state.lock().written_back_bytes += len;
     }
 
     fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {

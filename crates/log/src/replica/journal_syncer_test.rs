@@ -76,6 +76,18 @@ async fn a_checkpoint_with_room_in_the_journal_does_not_sync_the_file_system() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn leaders_and_followers_write_journaled_appends_back_as_they_accumulate() {
+    let cluster = Cluster::with_partition(Durability::Fsync, 2);
+    for _ in 0..400 {
+        cluster.produce(1, &"x".repeat(300)).await.unwrap();
+    }
+    for disk in cluster.disks.values() {
+        assert_eq!(disk.written_back_bytes(), 128 << 10);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_checkpoint_syncs_no_further_log_once_a_shutdown_has_begun() {
     let cluster = Cluster::with_partition(Durability::Fsync, 1);
     cluster.produce_each(1, 0..3).await;

@@ -86,6 +86,14 @@ impl Platform for Linux {
         sync_range(file, 0, 1, libc::SYNC_FILE_RANGE_WAIT_BEFORE)
     }
 
+    // A flag that waits would consume the error that the next sync has to report.
+    fn start_write_back(file: &File, offset: u64, len: u64) {
+        let (offset, len) = (offset.cast_signed(), len.cast_signed());
+        // SAFETY: the call takes no pointer.
+        let _best_effort =
+            unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
     fn evict(file: &File, offset: u64, len: u64) -> io::Result<bool> {
         const WRITE_AND_WAIT: libc::c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
             | libc::SYNC_FILE_RANGE_WRITE

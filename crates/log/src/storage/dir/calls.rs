@@ -228,6 +228,10 @@ impl File for CountedFile {
         Some(counted(file, &self.calls, CallKind::Sync))
     }
 
+    fn start_write_back(&self, offset: u64, len: u64) {
+        self.calls.count(CallKind::Sync, || self.file.start_write_back(offset, len));
+    }
+
     fn evict(&self, offset: u64, len: u64) -> io::Result<bool> {
         self.calls.count(CallKind::Sync, || self.file.evict(offset, len))
     }

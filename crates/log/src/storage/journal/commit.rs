@@ -108,6 +108,8 @@ impl Journal {
         let mut locked = commit.frame.lock();
         let Some(mut frame) = locked.take() else { return Ok(()) };
         self.check_not_stalled()?;
+        let write_back = self.state.lock().active.write_back.take(frame.len);
+        write_back.start();
         frame.store().inspect_err(|error| self.stall(error))?;
         if frame.bytes.capacity() <= KEPT_BUFFER_BYTES_MAX {
             frame.bytes.clear();

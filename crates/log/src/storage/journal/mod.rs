@@ -18,6 +18,7 @@ mod held;
 pub(super) mod replay;
 mod restore;
 mod scan;
+mod write_back;
 mod writer;
 
 use std::collections::VecDeque;
@@ -35,6 +36,7 @@ use crate::env::aligned::{self, AlignedBuf};
 use crate::env::{Disk, File};
 use crate::types::{FastMap, Ms, Offset, TopicPartition};
 use format::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, HEADERS_BYTES, Header, SECTOR};
+use write_back::WriteBack;
 use writer::Writer;
 
 pub(super) use commit::Commit;
@@ -103,6 +105,7 @@ struct Generation {
     /// When a tick first found entries in it.
     since: Option<Ms>,
     is_old: bool,
+    write_back: WriteBack,
 }
 
 /// Removes the records of deleted logs from the files, where retired frames would keep them until they are overwritten.
@@ -276,6 +279,7 @@ impl Journal {
         state.buffer.reserve(buffered, self.config.buffer_bytes_max());
         state.push_entry();
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
+        state.active.write_back.add(file, u64::from(at.position)..u64::from(at.position) + len as u64);
         state.appends += 1;
         if state.appends >= BACKLOG_APPENDS {
             self.has_backlog.store(true, Ordering::Relaxed);
