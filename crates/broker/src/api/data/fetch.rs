@@ -18,7 +18,7 @@ use crate::replica::{
 };
 use crate::schema::api::FetchRequest;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, NodeId, Offset, TopicId};
+use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, Ms, NodeId, Offset, TopicId};
 
 /// From this version on consumers tell their rack, and may read from followers (KIP-392).
 const RACK_FROM: i16 = 11;
@@ -89,8 +89,10 @@ impl Served for Fetch {
         }
         // It would take room in every fetch that waits.
         let deferred = is_deferred.then(|| Box::new(reads));
-        let mut deadline = Instant::now() + wait;
         let is_follower = pass.follower.is_some();
+        let is_idle = is_follower && request.topics.is_empty();
+        let wait = if is_idle { aligned_wait(cx.broker.clock.now(), request.max_wait_ms) } else { wait };
+        let mut deadline = Instant::now() + wait;
         // It is a part of the request, whose memory would be kept for as long as the client likes to wait.
         cx.client_id = StrBytes::default();
         let mut parked = Parked::new(cx, pass);
@@ -148,6 +150,13 @@ impl Served for Fetch {
 
 fn client(cx: &RequestContext, waits: bool) -> FetchClient<'_> {
     FetchClient { waiter: &cx.connection.fetch_waiter, listener: &cx.connection.listener.name, waits }
+}
+
+/// The time until the wall clock reaches the next multiple of `wait_ms`. The idle fetches that a broker serves, and those that it sends,
+/// then end together and share their wake-ups.
+fn aligned_wait(now: Ms, wait_ms: i32) -> Duration {
+    let period = Ms::from(wait_ms.max(1));
+    Duration::from_millis((period - now.rem_euclid(period)).unsigned_abs())
 }
 
 /// Lets whoever is ready to append do so before a follower is answered: an answer costs both brokers as much with one batch as with many.
@@ -475,6 +484,12 @@ mod tests {
     use super::*;
     use crate::replica::leader_messages::fetch_request;
     use crate::replica::{FetchedFrom, FollowerFetchRequest};
+
+    #[test]
+    fn idle_waits_end_together_and_never_exceed_the_requested_one() {
+        let ends = [1000, 1001, 1499, 1500].map(|now| now + aligned_wait(now, 500).as_millis() as Ms);
+        assert_eq!(ends, [1500, 1500, 1500, 2000]);
+    }
 
     #[test]
     fn followers_are_told_from_consumers() {
