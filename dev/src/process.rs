@@ -22,7 +22,7 @@ pub fn target() -> PathBuf {
 }
 
 /// The cargo that started us.
-pub(crate) fn cargo(args: &[&str]) -> Command {
+pub fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
     command.args(args);
     // Either variable replaces the flags in .cargo/config.toml, which the simulator needs.
@@ -76,6 +76,16 @@ fn shown(command: &Command) -> String {
         words.splice(SHOWN_WORDS_MAX.., ["…".to_owned()]);
     }
     words.join(" ")
+}
+
+/// Writes the source tree of `commit` to `dir`.
+pub fn extract_commit(commit: &str, dir: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    let (archive, mut git, mut tar) = (dir.join("source.tar"), Command::new("git"), Command::new("tar"));
+    git.args(["archive", commit, "--output"]).arg(&archive);
+    quietly(git).map_err(|error| format!("commit {commit} needs the full Git history: {error}"))?;
+    tar.arg("-xf").arg(&archive).arg("-C").arg(dir);
+    quietly(tar).map(drop)
 }
 
 /// Runs in the workspace's directory, output to the terminal. True when it ends well.

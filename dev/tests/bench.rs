@@ -78,3 +78,25 @@ fn the_scale_benchmark_compares_two_binaries() {
         assert!(row.split_whitespace().take(2).all(is_measured), "{output}");
     }
 }
+
+#[test]
+fn the_curve_measures_both_modes() {
+    let output = run(&["curve", "--against", "replicated", "--partitions", "5"], "29092");
+    assert!(output.contains("p99_ms"), "{output}");
+    for mode in ["fsync (default)", "replicated"] {
+        assert!(output.contains(&format!("ottla, {mode}, 5 partitions, 1000 records/s: ")), "{output}");
+    }
+    assert!(
+        output.contains("| Kafka, defaults | not measured |") && output.contains("Nothing was published"),
+        "{output}"
+    );
+}
+
+#[test]
+fn the_comparison_with_a_release_has_rate_cpu_latency_and_memory() {
+    let output = run(&["--against-release", "produce-small", "--baseline", &ottla_binary()], "29192");
+    for metric in ["req_s", "broker_cpu_us_per_req", "ack_p99_ms", "anon_mib"] {
+        let row = output.lines().find_map(|line| line.trim().strip_prefix(metric)).expect(metric);
+        assert_eq!(row.matches(" .. ").count(), 2, "{output}");
+    }
+}

@@ -8,13 +8,13 @@ mod merge;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
 
 use crate::install::{command, compat};
-use crate::process::{Fallible, cargo, passes, quietly, root, target};
+use crate::process::{Fallible, cargo, extract_commit, passes, quietly, root, target};
 use crate::tally::Outcome;
 
 /// The commit of the last release. Programs that compile against it must keep compiling.
@@ -32,7 +32,8 @@ pub(crate) fn check(mut semver: Command) -> Fallible<Outcome> {
     let (baseline, current) = (cache.join(format!("{BASELINE}.json")), cache.join("current.json"));
     fs::create_dir_all(&cache)?;
     if !baseline.exists() {
-        fs::write(&baseline, api_of(&baseline_source(&cache)?, &cache)?.to_string())?;
+        extract_commit(BASELINE, &cache.join(BASELINE))?;
+        fs::write(&baseline, api_of(&cache.join(BASELINE), &cache)?.to_string())?;
     }
     let api = api_of(&root(), &cache)?;
     fs::write(&current, api.to_string())?;
@@ -55,14 +56,6 @@ fn differences(baseline: &Value, current: &Value, added: &[&str]) -> Vec<String>
     let advice = "mark it #[doc(hidden)], or list it in dev/src/public_api/mod.rs";
     let new = now.difference(&before).filter(|path| !is_intended(path));
     removed.chain(new.map(|path| format!("{path} is new: {advice}"))).collect()
-}
-
-fn baseline_source(cache: &Path) -> Fallible<PathBuf> {
-    let (source, archive) = (cache.join(BASELINE), cache.join("baseline.tar"));
-    fs::create_dir_all(&source)?;
-    quietly(command("git", &["archive", "--output", &archive.to_string_lossy(), BASELINE]))?;
-    quietly(command("tar", &["-xf", &archive.to_string_lossy(), "-C", &source.to_string_lossy()]))?;
-    Ok(source)
 }
 
 /// Documents `ottla` and its inner crates with the lock file and the shared target directory. cargo-semver-checks would use neither.

@@ -12,7 +12,7 @@ const TOP: f64 = 56.0;
 const BAR: f64 = 16.0;
 const GROUP_GAP: f64 = 18.0;
 /// Blue and orange, which readers with any common colour blindness can tell apart.
-const COLOURS: [&str; 2] = ["#d55e00", "#0072b2"];
+pub(super) const COLOURS: [&str; 2] = ["#d55e00", "#0072b2"];
 
 /// One measure, with a bar for each series.
 pub(super) struct Group {
@@ -47,11 +47,7 @@ pub(super) fn svg(series: [&str; 2], groups: &[Group]) -> String {
     let bottom = TOP + pitch * groups.len() as f64;
     let height = bottom + 52.0;
 
-    let mut out = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" viewBox=\"0 0 {WIDTH} {height}\" \
-         font-family=\"sans-serif\" font-size=\"13\" fill=\"#222\">\n<title>ottla relative to Apache Kafka</title>\n"
-    );
-    rectangle(&mut out, (0.0, WIDTH), (0.0, height), "#fff", 1.0);
+    let mut out = begin("ottla relative to Apache Kafka", height);
     for (index, name) in series.into_iter().enumerate() {
         let left = PLOT.0 + 230.0 * index as f64;
         rectangle(&mut out, (left, left + 14.0), (18.0, 14.0), COLOURS[index], 1.0);
@@ -86,7 +82,23 @@ pub(super) fn svg(series: [&str; 2], groups: &[Group]) -> String {
     out + "</svg>\n"
 }
 
-fn rectangle(out: &mut String, (left, right): (f64, f64), (y, height): (f64, f64), fill: &str, opacity: f64) {
+/// The opening tag and the background.
+pub(super) fn begin(title: &str, height: f64) -> String {
+    let mut out = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" viewBox=\"0 0 {WIDTH} {height}\" \
+         font-family=\"sans-serif\" font-size=\"13\" fill=\"#222\">\n<title>{title}</title>\n"
+    );
+    rectangle(&mut out, (0.0, WIDTH), (0.0, height), "#fff", 1.0);
+    out
+}
+
+pub(super) fn rectangle(
+    out: &mut String,
+    (left, right): (f64, f64),
+    (y, height): (f64, f64),
+    fill: &str,
+    opacity: f64,
+) {
     let width = right - left;
     let _ = writeln!(
         out,
@@ -94,7 +106,7 @@ fn rectangle(out: &mut String, (left, right): (f64, f64), (y, height): (f64, f64
     );
 }
 
-fn text(out: &mut String, (x, y): (f64, f64), anchor: &str, content: &str) {
+pub(super) fn text(out: &mut String, (x, y): (f64, f64), anchor: &str, content: &str) {
     let _ = writeln!(out, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{content}</text>");
 }
 

@@ -5,7 +5,6 @@
 
 use std::fmt::Write as _;
 use std::io;
-use std::process::Command;
 
 use serde_json::{Map, Value, json};
 
@@ -13,13 +12,11 @@ use super::broker::{Kind, Site};
 use super::chart::{self, Bar, Group};
 use super::report::{self, Spread, number};
 use super::scenario::Metrics;
-use super::{Args, chosen, once};
-use crate::process::{quietly, root};
+use super::{Args, chosen, once, published};
+use crate::process::root;
 
 const RESULTS: &str = "benches/headline.json";
 const CHART: &str = "docs/performance.svg";
-const BEGIN: &str = "<!-- headline -->\n";
-const END: &str = "<!-- /headline -->";
 /// The values of `acks.all.durability`, the default first.
 const MODES: [&str; 2] = ["fsync", "replicated"];
 
@@ -58,17 +55,18 @@ const MEASURES: &[(&str, &[Measure])] = &[
 
 /// Measures the figures, and publishes them unless the run is `--quick`.
 pub(super) fn measure(args: &Args) -> io::Result<bool> {
-    let is_custom = !args.set.is_empty()
-        || args.sync_delay_ms.is_some()
-        || std::env::var_os("OTTLA_BIN").is_some()
-        || cfg!(debug_assertions);
-    if is_custom && !args.quick {
+    if published::is_custom(args) && !args.quick {
         return Err(io::Error::other(
             "headline publishes this checkout's release build with default settings: remove --set, --sync-delay-ms and OTTLA_BIN, or add --quick",
         ));
     }
     let site = args.site(true)?;
-    let about = about(args, &site)?;
+    let about = format!(
+        "{} Runs of each: {}, alternating, after {} s of warm-up.",
+        published::origin(&site),
+        args.runs,
+        args.warmup().as_secs_f64()
+    );
     let mut results = Map::from_iter([("about".to_owned(), json!(about))]);
     for (name, measures) in MEASURES {
         let scenario = chosen(&[(*name).to_owned()])?[0];
@@ -95,36 +93,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
         return Ok(true);
     }
     std::fs::write(root().join(RESULTS), format!("{results:#}\n"))?;
-    redraw()
-}
-
-/// Regenerates the tables and the chart from the stored results.
-pub(super) fn redraw() -> io::Result<bool> {
-    for (path, content) in generated()? {
-        std::fs::write(root().join(path), content)?;
-        println!("wrote {path}");
-    }
-    Ok(true)
-}
-
-/// Names the build, the hardware and the method.
-fn about(args: &Args, site: &Site) -> io::Result<String> {
-    let mut git = Command::new("git");
-    git.args(["describe", "--always", "--dirty"]).current_dir(root());
-    let build = quietly(git).map_err(io::Error::other)?;
-    let kafka =
-        site.class_path.split(':').find_map(|jar| jar.rsplit_once("/kafka-clients-")?.1.strip_suffix(".jar"));
-    let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    Ok(format!(
-        "Build {} against Kafka {} on {} cores ({}). Runs of each: {}, alternating, after {} s of warm-up.",
-        build.trim(),
-        kafka.unwrap_or("of unknown version"),
-        std::thread::available_parallelism().map_or(1, usize::from),
-        model.map_or("unknown CPU", |(_, model)| model),
-        args.runs,
-        args.warmup().as_secs_f64(),
-    ))
+    published::write(generated()?)
 }
 
 /// For each measure: Kafka's value in each round, and each mode's ratio to it. A round is Kafka's run, then one per mode.
@@ -228,25 +197,17 @@ fn table(rows: &[Row], cells: fn(&Row) -> [String; 3]) -> String {
     out
 }
 
-/// A page with the text between its markers replaced.
-fn filled(path: &str, content: &str) -> io::Result<String> {
-    let page = std::fs::read_to_string(root().join(path))?;
-    let parts = page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
-    let (before, after) = parts.ok_or_else(|| io::Error::other(format!("{path} has no headline markers")))?;
-    Ok(format!("{before}{BEGIN}{content}{END}{after}"))
-}
-
 /// The files that depend on the stored results, with the content that they should have.
-fn generated() -> io::Result<[(&'static str, String); 3]> {
+pub(super) fn generated() -> io::Result<published::Files> {
     let results: Value = serde_json::from_str(&std::fs::read_to_string(root().join(RESULTS))?)?;
     let about =
         results["about"].as_str().ok_or_else(|| io::Error::other(format!("{RESULTS} has no \"about\"")))?;
     let rows = rows(&results)?;
     let (summary, table) = (table(&rows, medians), table(&rows, ranges));
     let groups: Vec<Group> = rows.into_iter().map(|row| row.ratios).collect();
-    Ok([
-        ("README.md", filled("README.md", &summary)?),
-        ("docs/performance.md", filled("docs/performance.md", &format!("{table}\n{about}\n"))?),
+    Ok(vec![
+        published::page_with("README.md", "headline", &summary)?,
+        published::page_with(published::PAGE, "headline", &format!("{table}\n{about}\n"))?,
         (CHART, chart::svg(["ottla, fsync (default)", "ottla, replicated"], &groups)),
     ])
 }
@@ -254,17 +215,6 @@ fn generated() -> io::Result<[(&'static str, String); 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_published_figures_match_the_stored_results() {
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            redraw().unwrap();
-        }
-        for (path, content) in generated().unwrap() {
-            let found = std::fs::read_to_string(root().join(path)).unwrap_or_default();
-            assert!(found == content, "{path} is stale: run `cargo dev bench chart`");
-        }
-    }
 
     #[test]
     fn each_measure_has_its_scenarios_direction() {

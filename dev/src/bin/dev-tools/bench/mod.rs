@@ -4,11 +4,13 @@
 //! for release. Numbers of a machine mean little alone: what counts is the ratio out of one run of both.
 //! docs/benchmarks.md says what each scenario does and what the columns mean.
 
+mod against_release;
 mod broker;
 mod chart;
 mod client;
 mod cluster;
 mod compressed;
+mod curve;
 mod disk;
 mod frames;
 mod headline;
@@ -16,6 +18,7 @@ mod load;
 mod measure;
 mod overrides;
 mod parts;
+mod published;
 mod report;
 mod scale;
 mod scenario;
@@ -47,13 +50,16 @@ const PORT: u16 = 28_092;
 /// Options of `cargo dev bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `headline` (the README's figures) or `chart`; none prints a list
+    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `curve` (latency against the rate), `headline` (ratios to Kafka) or `chart`; none prints a list
     scenarios: Vec<String>,
     /// Runs the same work in turns on Apache Kafka, on ottla in `replicated` mode or on both, and prints ratios
     #[arg(long, value_delimiter = ',', value_parser = ["kafka", "replicated"])]
     against: Vec<String>,
+    /// Compares the data path with that of the last release, or of --baseline, and fails if it is worse
+    #[arg(long, conflicts_with_all = ["against", "sync_delay_ms", "partitions", "connections", "in_flight", "batch_bytes", "rate"])]
+    against_release: bool,
     /// Runs of each broker
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     runs: usize,
     /// Seconds of load before the clock starts (30, quick: 2)
     #[arg(long)]
@@ -102,6 +108,11 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    fn from_line(line: &str) -> Result<Args, clap::Error> {
+        let command = <Args as clap::Args>::augment_args(clap::Command::new("bench").no_binary_name(true));
+        clap::FromArgMatches::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
+    }
+
     fn warmup(&self) -> Duration {
         let usual = if self.quick { QUICK_WARMUP_S } else { WARMUP_S };
         Duration::from_secs_f64(self.warmup.unwrap_or(usual))
@@ -154,7 +165,7 @@ impl Args {
 
 /// Runs what was asked for. -> whether all of it ran and every check of what was acknowledged and read held
 pub(crate) fn run(args: &Args) -> bool {
-    if args.scenarios.is_empty() {
+    if args.scenarios.is_empty() && !args.against_release {
         list();
         return true;
     }
@@ -166,10 +177,12 @@ pub(crate) fn run(args: &Args) -> bool {
         return args.scenarios.get(1).is_some_and(|part| parts::work(part, times));
     }
     let done = match args.scenarios.as_slice() {
+        _ if args.against_release => against_release::run(args),
+        [only] if only == "curve" => curve::measure(args),
         [only] if only == "parts" => parts::run(args.check, args.update),
         [only] if only == "headline" => headline::measure(args),
         [only] if only == "scale" => scale::run(args),
-        [only] if only == "chart" => headline::redraw(),
+        [only] if only == "chart" => redraw(),
         _ => scenarios(args),
     };
     done.unwrap_or_else(|error| {
@@ -178,18 +191,27 @@ pub(crate) fn run(args: &Args) -> bool {
     })
 }
 
+/// Regenerates the tables and the charts from the stored results.
+fn redraw() -> io::Result<bool> {
+    published::write(headline::generated()?)?;
+    published::write(curve::generated()?)
+}
+
 fn list() {
-    println!("cargo dev bench SCENARIO… [--against kafka,replicated] [--baseline PATH] [--runs N]\n");
+    println!(
+        "cargo dev bench SCENARIO… [--against kafka,replicated] [--baseline PATH] [--runs N]\ncargo dev bench --against-release\n"
+    );
     for scenario in ALL {
         println!("{:18} {}", scenario.name, scenario.about);
     }
     println!("{:18} idle CPU, first write and failover with 10, 30 and 100 brokers", "scale");
     println!("{:18} instructions that hot parts take, under callgrind", "parts");
+    println!("{:18} latency against the rate, beside Kafka; updates the manual", "curve");
     println!(
-        "{:18} measures Kafka and both durability modes, and updates the README and the chart",
+        "{:18} the highest rates of both durability modes, beside Kafka; updates the manual",
         "headline"
     );
-    println!("{:18} regenerates those tables and the chart from benches/headline.json", "chart");
+    println!("{:18} regenerates those tables and charts from the results in benches/", "chart");
 }
 
 fn chosen(names: &[String]) -> io::Result<Vec<&'static Scenario>> {
@@ -249,23 +271,8 @@ fn scenarios(args: &Args) -> io::Result<bool> {
     println!("{about}");
     let (mut good, mut results) = (true, Map::new());
     for scenario in chosen {
-        let mut all: Vec<Runs> = kinds.iter().map(|kind| Runs { kind: *kind, runs: Vec::new() }).collect();
-        for turn in 1..=args.runs {
-            for of in &mut all {
-                let line = match once(scenario, &args.cx(of.kind, &site)) {
-                    Ok(metrics) => {
-                        let line = report::run_line(scenario, &metrics);
-                        of.runs.push(metrics);
-                        line
-                    }
-                    Err(error) => {
-                        good = false;
-                        format!("FAILED: {error}")
-                    }
-                };
-                println!("{} {} {turn}: {line}", scenario.name, of.kind.name());
-            }
-        }
+        let all = alternate(scenario, args, &site);
+        good &= all.iter().all(|of| of.runs.len() == args.runs);
         print!("{}", report::table(scenario, &all));
         results.insert(scenario.name.to_owned(), report::json(scenario, &all));
         if let Some(path) = &args.json {
@@ -276,6 +283,21 @@ fn scenarios(args: &Args) -> io::Result<bool> {
         println!("quick: these numbers say that it works, not how fast it is");
     }
     Ok(good)
+}
+
+/// Runs the brokers in turns. A failed run is printed and left out.
+fn alternate(scenario: &Scenario, args: &Args, site: &Site) -> Vec<Runs> {
+    let mut all: Vec<Runs> = args.kinds().into_iter().map(|kind| Runs { kind, runs: Vec::new() }).collect();
+    for turn in 1..=args.runs {
+        for of in &mut all {
+            let line = match once(scenario, &args.cx(of.kind, site)) {
+                Ok(metrics) => report::run_line(scenario, of.runs.push_mut(metrics)),
+                Err(error) => format!("FAILED: {error}"),
+            };
+            println!("{} {} {turn}: {line}", scenario.name, of.kind.name());
+        }
+    }
+    all
 }
 
 /// One run, alone on the machine as far as others keep to the same lock.
@@ -298,14 +320,20 @@ fn lock_machine() -> io::Result<Option<std::fs::File>> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Args, clap::Error> {
-        let command = <Args as clap::Args>::augment_args(clap::Command::new("bench").no_binary_name(true));
-        clap::FromArgMatches::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
+    #[test]
+    fn the_published_figures_match_the_stored_results() {
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            redraw().unwrap();
+        }
+        for (path, content) in [headline::generated().unwrap(), curve::generated().unwrap()].concat() {
+            let found = std::fs::read_to_string(crate::process::root().join(path)).unwrap_or_default();
+            assert!(found == content, "{path} is stale: run `cargo dev bench chart`");
+        }
     }
 
     #[test]
     fn ottla_runs_after_the_brokers_that_it_is_compared_with() {
-        let kinds = |line| parse(line).unwrap().kinds();
+        let kinds = |line| Args::from_line(line).unwrap().kinds();
         assert_eq!(kinds("fetch"), [Kind::Ottla]);
         assert_eq!(kinds("--against kafka fetch"), [Kind::Kafka, Kind::Ottla]);
         assert_eq!(
@@ -316,7 +344,7 @@ mod tests {
 
     #[test]
     fn an_override_is_rejected_where_it_has_no_effect() {
-        let applies = |line, scenario| parse(line).unwrap().overrides.check(scenario).is_ok();
+        let applies = |line, scenario| Args::from_line(line).unwrap().overrides.check(scenario).is_ok();
         assert!(applies(
             "--partitions 100 --connections 16 --in-flight 5 --batch-bytes 16384",
             "produce-max"
@@ -326,7 +354,7 @@ mod tests {
         assert!(!applies("--partitions 1", "headline"));
         assert!(!applies("--in-flight 5", "production"));
         assert!(!applies("--batch-bytes 16384", "produce-lz4"));
-        assert!(parse("--connections 0").is_err());
+        assert!(Args::from_line("--connections 0").is_err());
     }
 
     #[test]

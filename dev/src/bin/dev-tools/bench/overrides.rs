@@ -29,9 +29,9 @@ impl Overrides {
     pub(super) fn check(&self, scenario: &str) -> io::Result<()> {
         let is_one_of = |prefixes: &[&str]| prefixes.iter().any(|prefix| scenario.starts_with(prefix));
         let saturates = is_one_of(&["produce-", "repl3-"]);
-        let is_paced = is_one_of(&["production", "lagging-consumer"]);
+        let is_paced = is_one_of(&["production", "lagging-consumer", "fixed-rate"]);
         let options = [
-            ("--partitions", self.partitions.is_some(), saturates || is_paced),
+            ("--partitions", self.partitions.is_some(), saturates || is_paced || scenario == "curve"),
             ("--connections", self.connections.is_some(), saturates),
             ("--in-flight", self.in_flight.is_some(), saturates),
             ("--batch-bytes", self.batch_bytes.is_some(), is_one_of(&["produce-max", "repl3-max"])),

@@ -35,7 +35,7 @@ impl Spread {
 }
 
 impl Runs {
-    fn spread(&self, metric: &str) -> Option<Spread> {
+    pub(super) fn spread(&self, metric: &str) -> Option<Spread> {
         Spread::of(
             self.runs.iter().filter_map(|run| run.get(metric)).filter(|value| value.is_finite()).collect(),
         )
@@ -45,7 +45,7 @@ impl Runs {
         self.spread(metric).map(|spread| spread.median)
     }
 
-    fn noisy(&self) -> usize {
+    pub(super) fn noisy(&self) -> usize {
         self.runs.iter().filter(|run| run.get("noisy") == Some(1.0)).count()
     }
 }

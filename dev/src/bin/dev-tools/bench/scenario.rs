@@ -1,6 +1,7 @@
 //! The scenarios: what is started, what load meets it, which numbers come out. One entry in [`ALL`] each.
 
 mod counts;
+pub(super) mod fixed_rate;
 mod groups;
 mod lagging;
 mod librdkafka;
@@ -51,7 +52,10 @@ impl Metrics {
 
     fn memory(&mut self, broker: &Broker) -> io::Result<&mut Metrics> {
         let memory = broker.memory()?;
-        Ok(self.put("rss_mib", memory.rss / 1024.0).put("peak_rss_mib", memory.peak / 1024.0))
+        Ok(self
+            .put("rss_mib", memory.rss / 1024.0)
+            .put("peak_rss_mib", memory.peak / 1024.0)
+            .put("anon_mib", memory.anonymous / 1024.0))
     }
 
     fn acknowledged(&mut self, seen: &Histogram) -> &mut Metrics {
@@ -267,6 +271,7 @@ pub(crate) const ALL: &[Scenario] = &[
         ],
         run: partitions,
     },
+    fixed_rate::FIXED_RATE,
     lagging::CONSUMER,
     transactions::ONE_PRODUCER,
     replication::MAX,

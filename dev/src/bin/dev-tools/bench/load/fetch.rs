@@ -69,6 +69,11 @@ pub(crate) fn request(
     positions: impl Iterator<Item = (i32, i64)>,
     correlation: i32,
 ) -> io::Result<Vec<u8>> {
+    frame(&fetch_request(topic, positions), FETCH_VERSION, correlation)
+}
+
+/// The same request before it is encoded.
+pub(crate) fn fetch_request(topic: &str, positions: impl Iterator<Item = (i32, i64)>) -> api::FetchRequest {
     let mut of_topic = api::fetch_request::FetchTopic::default();
     of_topic.topic = text(topic).into();
     for (partition, next) in positions {
@@ -85,7 +90,7 @@ pub(crate) fn request(
     request.max_bytes = MAX_BYTES;
     request.session_epoch = -1;
     request.topics.push(of_topic);
-    frame(&request, FETCH_VERSION, correlation)
+    request
 }
 
 /// An answer as it comes off the socket, so that what is not wanted never reaches this process.

@@ -139,15 +139,27 @@ impl Members {
         self.all.len()
     }
 
+    /// The partitions of each member.
+    pub(crate) fn assignments(&self) -> impl Iterator<Item = &[i32]> {
+        self.all.iter().map(|member| &member.has[..])
+    }
+
+    /// Every member commits the `position` of each of its partitions.
+    pub(crate) fn commit(&mut self, position: impl Fn(i32) -> i64) -> io::Result<()> {
+        self.all.iter_mut().try_for_each(|member| {
+            let mut request = member.commit_request(&self.topic, 0);
+            for partition in &mut request.topics[0].partitions {
+                partition.committed_offset = position(partition.partition_index);
+            }
+            member.client.commit(&request)
+        })
+    }
+
     /// Has everybody commit `offset` for all that it has.
     pub(crate) fn into_committers(self, offset: i64) -> io::Result<Vec<Committer>> {
         let topic = self.topic;
         let committer = |member: Member| {
-            let request = api::OffsetCommitRequest {
-                generation_id_or_member_epoch: member.epoch,
-                member_id: member.id,
-                ..commit_of(&member.group, &topic, member.has, offset)
-            };
+            let request = member.commit_request(&topic, offset);
             Committer::new(member.client, &request)
         };
         self.all.into_iter().map(committer).collect()
@@ -226,6 +238,14 @@ impl Member {
         // The newer protocols have clients choose their ids. These are as long as a UUID in base 64.
         let id = if protocol == Protocol::Classic { StrBytes::default() } else { text(&format!("{at:022}")) };
         Member { client, group, id, epoch: 0, has: Vec::new(), topic_id: Uuid::nil(), is_told: false }
+    }
+
+    fn commit_request(&self, topic: &Topic, offset: i64) -> api::OffsetCommitRequest {
+        api::OffsetCommitRequest {
+            generation_id_or_member_epoch: self.epoch,
+            member_id: self.id.clone(),
+            ..commit_of(&self.group, topic, self.has.iter().copied(), offset)
+        }
     }
 
     fn send_join(&mut self, topic: &Topic) -> io::Result<()> {

@@ -4,6 +4,7 @@ pub(crate) mod commits;
 pub(crate) mod connect;
 pub(crate) mod external;
 pub(crate) mod fetch;
+pub(crate) mod fixed_rate;
 pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod produce;

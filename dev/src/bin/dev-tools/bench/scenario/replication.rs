@@ -38,8 +38,11 @@ pub(super) fn start(cx: &Cx<'_>, default_partitions: i32) -> io::Result<(Cluster
 
 /// Adds the nodes' total memory, and the number of shrunken ISRs, which would flatter the other results.
 pub(super) fn finish(cluster: &Cluster, mut metrics: Metrics) -> io::Result<Metrics> {
-    let rss_kib = cluster.0.iter().map(|broker| Ok(broker.memory()?.rss)).sum::<io::Result<f64>>()?;
-    metrics.put("rss_mib", rss_kib / 1024.0).put("under_replicated", cluster.under_replicated()? as f64);
+    let memory: Vec<_> = cluster.0.iter().map(Broker::memory).collect::<io::Result<_>>()?;
+    metrics
+        .put("rss_mib", memory.iter().map(|it| it.rss / 1024.0).sum())
+        .put("anon_mib", memory.iter().map(|it| it.anonymous / 1024.0).sum())
+        .put("under_replicated", cluster.under_replicated()? as f64);
     Ok(metrics)
 }
 
