@@ -120,6 +120,11 @@ async fn replace_leader(cluster: &Scenario, lagging: &[NodeId], stops: bool) -> 
     for _ in 0..25 {
         assert!(produce_large(cluster, "t", 600_000).await);
     }
+    // The producer outruns the other followers too. They may lack only the last few records.
+    for node in BROKERS.into_iter().filter(|node| !lagging.contains(node)) {
+        until(cluster, "t", |_| cluster.replicas(node).partition("t", 0).unwrap().log_offsets().1 >= 22)
+            .await;
+    }
     let (replicas, began) =
         (BROKERS.map(|node| cluster.replicas(node).partition("t", 0).unwrap()), Instant::now());
     if stops {
