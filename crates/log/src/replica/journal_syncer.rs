@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::partition::Partition;
 use crate::env::Tasks;
@@ -34,10 +34,18 @@ pub(super) struct JournalSyncer {
     is_closing: AtomicBool,
 }
 
+/// A partition that waits for the commit of a round.
+pub(super) struct CommitWaiter {
+    pub(super) round: Round,
+    /// Partitions own their syncers, so this reference is weak.
+    pub(super) partition: Weak<Partition>,
+    /// Whether it gets [`Partition::write_for_commit`] first.
+    pub(super) needs_write: bool,
+}
+
 #[derive(Default)]
 struct Queue {
-    /// Partitions own their syncers, so these references are weak.
-    partitions: Vec<(Round, Weak<Partition>)>,
+    partitions: Vec<CommitWaiter>,
     /// How many threads are committing or about to.
     threads: usize,
     /// How many of them wait for the disk.
@@ -50,6 +58,12 @@ struct Queue {
     checkpointed: u64,
     /// Whether a log that the checkpoint is syncing needs its next sync.
     is_checkpoint_awaited: bool,
+}
+
+/// The logs that a checkpoint syncs, and how many of them it has passed.
+struct Checkpoint {
+    logs: Vec<TopicPartition>,
+    synced: usize,
 }
 
 impl JournalSyncer {
@@ -73,16 +87,20 @@ impl JournalSyncer {
     }
 
     /// To be called after each journaled append. `waiting` gets [`Partition::journal_committed`] once its round has been committed.
-    pub(super) fn request(self: &Arc<Self>, waiting: Option<(Round, &Arc<Partition>)>) {
+    pub(super) fn request(self: &Arc<Self>, waiting: Option<CommitWaiter>) {
         if waiting.is_none() && !self.dir.has_journal_backlog() {
             return;
         }
         let mut queue = self.queue.lock();
-        queue.partitions.extend(waiting.map(|(round, partition)| (round, Arc::downgrade(partition))));
+        queue.partitions.extend(waiting);
         if self.needs_thread(&queue) {
             queue.threads += 1;
             drop(queue);
-            self.start("sync lane", JournalSyncer::commit_until_idle);
+            let syncer = Arc::clone(self);
+            self.tasks.spawn("sync lane", async move {
+                let tasks = syncer.tasks.clone();
+                tasks.start_blocking(move || syncer.commit_until_idle()).await;
+            });
         }
     }
 
@@ -109,22 +127,20 @@ impl JournalSyncer {
         ]
     }
 
-    fn start(self: &Arc<Self>, name: &'static str, work: fn(&Arc<JournalSyncer>)) {
-        let syncer = Arc::clone(self);
-        self.tasks.spawn(name, async move {
-            let tasks = syncer.tasks.clone();
-            tasks.start_blocking(move || work(&syncer)).await;
-        });
-    }
-
     fn commit_until_idle(self: &Arc<Self>) {
         while let Some(mut waiting) = self.begin_commit() {
+            for partition in
+                waiting.iter().filter(|it| it.needs_write).filter_map(|it| it.partition.upgrade())
+            {
+                partition.write_for_commit();
+            }
+            self.queue.lock().in_flight += 1;
             let started = Instant::now();
             // After an error each partition finds its log directory offline, or its records uncommitted and syncs them itself.
             let duration = self.dir.commit_journal().unwrap_or(false).then(|| started.elapsed());
             self.end_commit(duration, &mut waiting);
             if let (Some(duration), Some(partition)) =
-                (duration, waiting.iter().find_map(|(_, it)| it.upgrade()))
+                (duration, waiting.iter().find_map(|it| it.partition.upgrade()))
             {
                 partition.shared().stats.record_fsync(self.dir.path(), duration);
             }
@@ -143,29 +159,29 @@ impl JournalSyncer {
     }
 
     /// Returns the waiting partitions, or `None` if the calling thread is not needed any more.
-    fn begin_commit(&self) -> Option<Vec<(Round, Weak<Partition>)>> {
+    fn begin_commit(&self) -> Option<Vec<CommitWaiter>> {
         let mut queue = self.queue.lock();
         queue.threads -= 1;
         self.needs_thread(&queue).then(|| {
             queue.threads += 1;
-            queue.in_flight += 1;
             let next = Vec::with_capacity(queue.partitions.len());
             std::mem::replace(&mut queue.partitions, next)
         })
     }
 
     /// Adds the partitions to `waiting` whose appends were in time for the commit, although their requests were not.
-    fn end_commit(&self, duration: Option<Duration>, waiting: &mut Vec<(Round, Weak<Partition>)>) {
+    fn end_commit(&self, duration: Option<Duration>, waiting: &mut Vec<CommitWaiter>) {
         let (mut queue, committed) = (self.queue.lock(), self.dir.committed_round());
         queue.in_flight -= 1;
         queue.commits += 1;
         queue.commit_time = (queue.commit_time * 7 + duration.unwrap_or(queue.commit_time)) / 8;
-        waiting.extend(queue.partitions.extract_if(.., |(round, _)| *round <= committed));
+        waiting.extend(queue.partitions.extract_if(.., |it| !it.needs_write && it.round <= committed));
     }
 
     pub(super) fn checkpoint_if_due(self: &Arc<Self>) {
         if self.dir.is_journal_checkpoint_due() && !self.is_checkpointing.swap(true, Ordering::AcqRel) {
-            self.start("journal checkpoint", JournalSyncer::checkpoint);
+            let syncer = Arc::clone(self);
+            self.tasks.spawn("journal checkpoint", async move { _ = syncer.checkpoint().await });
         }
     }
 
@@ -179,31 +195,55 @@ impl JournalSyncer {
     }
 
     /// A failure takes the log directory offline and is logged there. On a full disk the next tick tries again.
-    fn checkpoint(self: &Arc<Self>) {
-        if let (Some(replicas), Ok(logs)) = (self.replicas.upgrade(), self.dir.begin_journal_checkpoint()) {
-            self.sync_logs(logs.iter().filter_map(|name| replicas.find(name)).collect());
-            if self.is_closing() {
-                // No further checkpoint begins.
-                return;
+    /// Returns `None` if the node is stopping, and no further checkpoint begins then.
+    async fn checkpoint(self: &Arc<Self>) -> Option<()> {
+        let mut begun = None;
+        loop {
+            let syncer = Arc::clone(self);
+            match self.tasks.run_blocking(move || syncer.advance_checkpoint(begun)).await? {
+                Some((checkpoint, pause)) => {
+                    sleep(pause).await;
+                    begun = Some(checkpoint);
+                }
+                None if self.is_closing() => return None,
+                None => break,
             }
-            let _ = self.dir.end_journal_checkpoint();
         }
         self.is_checkpointing.store(false, Ordering::Release);
+        Some(())
+    }
+
+    /// Runs a checkpoint until it ends, or is ahead of its schedule and should pause. Blocks.
+    fn advance_checkpoint(&self, begun: Option<Checkpoint>) -> Option<(Checkpoint, Duration)> {
+        let replicas = self.replicas.upgrade().filter(|_| !self.is_closing())?;
+        let mut checkpoint = match begun {
+            Some(checkpoint) => checkpoint,
+            None => Checkpoint { logs: self.dir.begin_journal_checkpoint().ok()?, synced: 0 },
+        };
+        let pause = self.sync_logs(&*replicas, &mut checkpoint);
+        if pause.is_none() && !self.is_closing() {
+            let _ = self.dir.end_journal_checkpoint();
+        }
+        pause.map(|pause| (checkpoint, pause))
     }
 
     /// Syncs the logs one by one, or the rest of them with one sync of the file system. Their small appends go on through the journal meanwhile.
-    fn sync_logs(&self, partitions: Vec<Arc<Partition>>) {
-        let (mut shared, mut at_once) = (Vec::new(), false);
-        for (remaining, partition) in
-            (1..=partitions.len()).rev().zip(partitions).take_while(|_| !self.is_closing())
-        {
-            at_once = at_once || self.dir.checkpoints_at_once(remaining);
+    fn sync_logs(&self, replicas: &dyn PartitionTable, checkpoint: &mut Checkpoint) -> Option<Duration> {
+        let Checkpoint { logs, synced } = checkpoint;
+        let (mut shared, mut at_once, mut pause) = (Vec::new(), false, None);
+        while let Some(name) = logs.get(*synced).filter(|_| pause.is_none() && !self.is_closing()) {
+            at_once = at_once || self.dir.checkpoints_at_once(logs.len() - *synced);
+            *synced += 1;
+            let Some(partition) = replicas.find(name) else { continue };
             match partition.begin_checkpoint_sync(&self.dir) {
                 Some(job) if at_once && job.has_only_records() => {
                     self.queue.lock().checkpointed += 1;
                     shared.push((partition, job));
                 }
-                Some(job) => self.end_sync(&partition, job.run()),
+                Some(job) => {
+                    self.end_sync(&partition, job.run());
+                    pause = self.dir.checkpoint_pause(*synced, logs.len()).filter(|_| !at_once);
+                }
                 None => {}
             }
         }
@@ -212,6 +252,7 @@ impl JournalSyncer {
             self.end_sync(&partition, job.finish(bulk));
         }
         self.queue.lock().is_checkpoint_awaited = false;
+        pause
     }
 
     fn end_sync(&self, partition: &Arc<Partition>, done: SyncDone) {
@@ -221,9 +262,9 @@ impl JournalSyncer {
 }
 
 /// Reports a commit to its partitions, and then with one notice to each of their leaders.
-fn complete(waiting: Vec<(Round, Weak<Partition>)>) {
+fn complete(waiting: Vec<CommitWaiter>) {
     let mut leaders = SmallVec::<[_; 4]>::new();
-    for (round, partition) in waiting {
+    for CommitWaiter { round, partition, .. } in waiting {
         let notices = partition.upgrade().and_then(|partition| partition.journal_committed(round));
         let unlisted = notices.filter(|notices| !leaders.iter().any(|it| Arc::ptr_eq(it, notices)));
         leaders.extend(unlisted);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{LogDir, SYNCED_ONE_BY_ONE_MAX};
 use crate::env::File;
@@ -137,6 +138,11 @@ impl LogDir {
     pub(crate) fn checkpoints_at_once(&self, logs: usize) -> bool {
         let is_urgent = self.journal().is_some_and(Journal::is_short_of_room);
         self.are_many(logs, if is_urgent { SYNCED_ONE_BY_ONE_MAX } else { CHECKPOINTED_ONE_BY_ONE_MAX })
+    }
+
+    /// The pause of a checkpoint that has synced `synced` of its `logs`. On a full disk it has to free space, and does not pause.
+    pub(crate) fn checkpoint_pause(&self, synced: usize, logs: usize) -> Option<Duration> {
+        self.journal().filter(|_| !self.is_full())?.checkpoint_pause(synced, logs)
     }
 
     /// Begins a checkpoint, and returns the logs whose segments it needs synced. Their owner should sync them, so that their recovery

@@ -545,7 +545,7 @@ fn log_with_tail() -> (Manager, Log) {
 }
 
 #[test]
-fn a_journaled_append_is_in_its_segment_and_only_large_ones_begin_a_tail() {
+fn a_journaled_append_is_in_its_segment_and_a_few_small_ones_begin_no_tail() {
     Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
     let (disk, _manager, mut log) = deferring_log();
     let stored_batches = || crate::wire::batch::batches(&segment_bytes(&disk)).map_while(Result::ok).count();
@@ -713,4 +713,19 @@ fn an_idle_journal_gives_its_space_to_a_full_disk() {
     broker.dir().journal().unwrap().tick(NOW, true);
     checkpoint_while_due(broker.dir());
     assert!(sizes().into_iter().zip(before).all(|(now, before)| now < before), "{:?} {before:?}", sizes());
+}
+
+#[test]
+fn a_checkpoint_does_not_pause_behind_its_schedule_or_on_a_full_disk() {
+    let mut broker = Broker::with_records(&formatted_disk(), 2);
+    broker.produce();
+    assert!(broker.dir().checkpoint_pause(1, 2).is_some());
+    while !broker.dir().journal().unwrap().is_short_of_room() {
+        broker.produce();
+    }
+    assert_eq!(broker.dir().checkpoint_pause(1, 2), None);
+    broker.checkpoint();
+    assert!(broker.dir().checkpoint_pause(1, 2).is_some());
+    broker.dir().note_full();
+    assert_eq!(broker.dir().checkpoint_pause(1, 2), None);
 }

@@ -26,6 +26,7 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -51,6 +52,8 @@ const BUFFER_BYTES_MIN: usize = 512 << 10;
 const BUFFERS_MAX: usize = FRAMES_IN_FLIGHT_MAX + 2;
 /// So many waiting appends justify the CPU time and the write request of an overlapping commit.
 const BACKLOG_APPENDS: usize = 12;
+/// The longest pause between two syncs of a checkpoint. A request that needs several commits then waits behind at most one such sync.
+const CHECKPOINT_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Counts the buffers. An entry is durable once [`Journal::committed`] has reached the round that it was added in.
 pub(crate) type Round = u64;
@@ -121,7 +124,7 @@ struct Scrub {
 struct State {
     /// Empty, or space for a frame's header and the entries of the next commit.
     buffer: AlignedBuf,
-    /// The number of appends in `buffer`.
+    /// The number of appends that wait for the next commit.
     appends: usize,
     /// The entry that is being encoded, without its batches.
     entry: Vec<u8>,
@@ -235,6 +238,20 @@ impl Journal {
         self.has_backlog.store(false, Ordering::Relaxed);
     }
 
+    fn count_append(&self, state: &mut State) {
+        state.appends += 1;
+        if state.appends >= BACKLOG_APPENDS {
+            self.has_backlog.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts an append whose entry is added when the next commit begins, and returns the open round.
+    pub(super) fn announce_append(&self) -> Round {
+        let state = &mut *self.state.lock();
+        self.count_append(state);
+        state.round
+    }
+
     /// True if so much waits that another commit should begin before those in flight have ended.
     pub(super) fn has_backlog(&self) -> bool {
         self.has_backlog.load(Ordering::Relaxed)
@@ -280,10 +297,7 @@ impl Journal {
         state.push_entry();
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
         state.active.write_back.add(file, u64::from(at.position)..u64::from(at.position) + len as u64);
-        state.appends += 1;
-        if state.appends >= BACKLOG_APPENDS {
-            self.has_backlog.store(true, Ordering::Relaxed);
-        }
+        self.count_append(state);
         match state.active.logs.get_mut(tp) {
             Some(log) => {
                 debug_assert!(log.end < at.end, "{tp} was truncated without revoking its entries");
@@ -407,6 +421,16 @@ impl Journal {
     pub(super) fn is_short_of_room(&self) -> bool {
         let state = self.state.lock();
         state.active.bytes >= self.generation_bytes_max() / 2 || state.stalled_in.is_some()
+    }
+
+    /// The pause of a checkpoint that has synced `synced` of its `logs`, or `None` if it is behind its schedule. It should end before
+    /// the active generation is a third full, and its pauses take at most a quarter of the interval between checkpoints.
+    pub(super) fn checkpoint_pause(&self, synced: usize, logs: usize) -> Option<Duration> {
+        let state = self.state.lock();
+        let is_ahead = state.active.bytes < self.generation_bytes_max() / 3 / logs as u64 * synced as u64;
+        let share = Duration::from_millis(self.config.checkpoint_after_ms.unsigned_abs() / 4 / logs as u64);
+        (is_ahead && synced < logs && !share.is_zero() && state.stalled_in.is_none())
+            .then(|| share.min(CHECKPOINT_PAUSE_MAX))
     }
 
     /// Ends the active generation, unless an earlier one still awaits [`Journal::retire_sealed`]. Blocks.

@@ -32,7 +32,7 @@ impl WriteBack {
         WriteBack(self.0.drain(..count).collect())
     }
 
-    /// Blocks only while the disk's queue is full.
+    /// Does not wait for the writes, but may block while it submits them.
     pub(super) fn start(self) {
         for (file, range) in self.0 {
             file.upgrade().inspect(|file| file.start_write_back(range.start, range.end - range.start));

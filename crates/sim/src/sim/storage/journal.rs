@@ -58,7 +58,8 @@ pub(in crate::sim) fn tail_thresholds(seed: u64) -> Vec<(Threshold, u16)> {
     let choices = [
         (Threshold::DirectBlockBytes, [512, 512]),
         (Threshold::TailChunkBytes, [512, 1024]),
-        (Threshold::DirectWriteBytes, [0, 100]),
+        // Only appends below this threshold share their writes.
+        (Threshold::DirectWriteBytes, [if seed < 900_000 { 0 } else { 2000 }, 100]),
         (Threshold::AppendsBeforeTail, [0, 1]),
     ];
     choices.map(|(threshold, values)| (threshold, values[rng.below(2) as usize])).into()
