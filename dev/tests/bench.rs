@@ -81,7 +81,8 @@ fn the_scale_benchmark_compares_two_binaries() {
 
 #[test]
 fn the_curve_measures_both_modes() {
-    let output = run(&["curve", "--against", "replicated", "--partitions", "5"], "29092");
+    let json = concat!(env!("CARGO_TARGET_TMPDIR"), "/curve.json");
+    let output = run(&["curve", "--against", "replicated", "--partitions", "5", "--json", json], "29092");
     assert!(output.contains("p99_ms"), "{output}");
     for mode in ["fsync (default)", "replicated"] {
         assert!(output.contains(&format!("ottla, {mode}, 5 partitions, 1000 records/s: ")), "{output}");

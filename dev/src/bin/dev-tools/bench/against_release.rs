@@ -61,7 +61,9 @@ pub(super) fn run(args: &Args) -> io::Result<bool> {
         let scenario = chosen(&load.scenarios)?[0];
         let all = alternate(scenario, &load, &load.site(false)?);
         let noisy: usize = all.iter().map(Runs::noisy).sum();
-        table += &format!("{line} ({noisy} of {} runs noisy)\n", 2 * load.runs);
+        let is_overridden = args.quick || args.warmup.or(args.seconds).or(args.gigabytes).is_some();
+        let overridden = if is_overridden { ", with other times or sizes" } else { "" };
+        table += &format!("{line}{overridden} ({noisy} of {} runs noisy)\n", 2 * load.runs);
         for metric in metrics {
             let spread = |of: &Runs| {
                 // A run with a shrunken ISR has done less work.

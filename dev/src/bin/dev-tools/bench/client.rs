@@ -40,13 +40,24 @@ fn bad(what: impl Into<String>) -> io::Error {
 
 /// A request as it goes over the wire, its length in front.
 pub(crate) fn frame<Q: Request>(request: &Q, version: i16, correlation: i32) -> io::Result<Vec<u8>> {
+    let mut out = bytes::BytesMut::new();
+    frame_into(&mut out, request, version, correlation).map(|()| out.to_vec())
+}
+
+/// [`frame`] into an empty buffer.
+pub(crate) fn frame_into<Q: Request>(
+    out: &mut bytes::BytesMut,
+    request: &Q,
+    version: i16,
+    correlation: i32,
+) -> io::Result<()> {
     let api = versions::api(Q::KEY).ok_or_else(|| bad("an API that Kafka does not have"))?;
-    let mut out = bytes::BytesMut::from(&[0u8; 4][..]);
-    encode_request(&mut out, api, version, correlation, Some(CLIENT_ID));
-    request.encode(&mut out, version).map_err(|e| bad(e.to_string()))?;
+    out.extend_from_slice(&[0; 4]);
+    encode_request(out, api, version, correlation, Some(CLIENT_ID));
+    request.encode(out, version).map_err(|e| bad(e.to_string()))?;
     let length = (out.len() - 4) as i32;
     out[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(out.to_vec())
+    Ok(())
 }
 
 /// A topic whose every partition has a leader.

@@ -1,7 +1,7 @@
 //! The headline figures: Apache Kafka against ottla in both durability modes.
 //!
-//! `cargo dev bench headline` measures them and stores the ratios in [`RESULTS`]. The tables in the README and on the performance
-//! page, and the chart, are generated from that file, so they cannot disagree.
+//! `cargo dev bench headline` measures them and stores the ratios in [`RESULTS`]. The table on the performance page
+//! and its chart are generated from that file, so they cannot disagree.
 
 use std::fmt::Write as _;
 use std::io;
@@ -63,7 +63,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
     let site = args.site(true)?;
     let about = format!(
         "{} Runs of each: {}, alternating, after {} s of warm-up.",
-        published::origin(&site),
+        published::origin(&site)?,
         args.runs,
         args.warmup().as_secs_f64()
     );
@@ -87,7 +87,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
         results.insert((*name).to_owned(), ratios(measures, &rounds));
     }
     let results = Value::Object(results);
-    println!("\n{}", table(&rows(&results)?, ranges));
+    println!("\n{}", table(&rows(&results)?));
     if args.quick {
         println!("quick: nothing was published");
         return Ok(true);
@@ -171,25 +171,14 @@ fn ranges(row: &Row) -> [String; 3] {
     [cell(row.medians[0].map(number), &kafka), mode(0), mode(1)]
 }
 
-/// The cells of the README, which is read at a glance: the medians, in bold where ottla is better.
-fn medians(row: &Row) -> [String; 3] {
-    let [kafka, fsync, replicated] = row.medians;
-    let ratio = |ratio: f64| {
-        let is_better = if row.ratios.higher_is_better { ratio > 1.0 } else { ratio < 1.0 };
-        let bold = if is_better { "**" } else { "" };
-        format!("{bold}{}×{bold}", show_ratio(ratio))
-    };
-    [kafka.map(number), fsync.map(ratio), replicated.map(ratio)].map(Option::unwrap_or_default)
-}
-
-fn table(rows: &[Row], cells: fn(&Row) -> [String; 3]) -> String {
+fn table(rows: &[Row]) -> String {
     let (heading, alignment) =
         if rows.iter().any(|row| row.kafka.is_some()) { (" Kafka |", "---:|") } else { ("", "") };
     let mut out = format!(
         "| Measure | Better |{heading} ottla, `fsync` (default) | ottla, `replicated` |\n|---|---|{alignment}---:|---:|\n"
     );
     for row in rows {
-        let (name, [kafka, fsync, replicated]) = (&row.ratios.name, cells(row));
+        let (name, [kafka, fsync, replicated]) = (&row.ratios.name, ranges(row));
         let better = if row.ratios.higher_is_better { "higher" } else { "lower" };
         let kafka = if heading.is_empty() { kafka } else { format!(" {kafka} |") };
         let _ = writeln!(out, "| {name} | {better} |{kafka} {fsync} | {replicated} |");
@@ -203,10 +192,9 @@ pub(super) fn generated() -> io::Result<published::Files> {
     let about =
         results["about"].as_str().ok_or_else(|| io::Error::other(format!("{RESULTS} has no \"about\"")))?;
     let rows = rows(&results)?;
-    let (summary, table) = (table(&rows, medians), table(&rows, ranges));
+    let table = table(&rows);
     let groups: Vec<Group> = rows.into_iter().map(|row| row.ratios).collect();
     Ok(vec![
-        published::page_with("README.md", "headline", &summary)?,
         published::page_with(published::PAGE, "headline", &format!("{table}\n{about}\n"))?,
         (CHART, chart::svg(["ottla, fsync (default)", "ottla, replicated"], &groups)),
     ])
@@ -238,21 +226,13 @@ mod tests {
 
     #[test]
     fn ratios_compare_runs_of_the_same_round() {
-        let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap(), ranges);
+        let table = table(&rows(&results(&[[100.0, 50.0, 200.0], [400.0, 300.0, 800.0]])).unwrap());
         assert!(
             table.contains(
                 "| Large batches: MB/s | higher | 250 (100–400) | 0.62× (0.50–0.75×) | 2.0× (2.0×) |\n"
             ),
             "{table}"
         );
-    }
-
-    #[test]
-    fn the_readme_has_medians() {
-        let rounds = [[100.0, 50.0, 200.0], [400.0, 300.0, 1200.0], [200.0, 400.0, 1000.0]];
-        let table = table(&rows(&results(&rounds)).unwrap(), medians);
-        assert!(table.contains("| Large batches: MB/s | higher | 200 | 0.75× | **3.0×** |\n"), "{table}");
-        assert_eq!(median(&json!([4.0, 1.0, 2.0, 9.0])), Some(3.0));
     }
 
     #[test]

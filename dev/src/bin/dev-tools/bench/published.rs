@@ -21,20 +21,19 @@ pub(super) fn is_custom(args: &Args) -> bool {
 }
 
 /// Names the build and the hardware.
-pub(super) fn origin(site: &Site) -> String {
-    let build = quietly(command("git", &["describe", "--always", "--dirty"]))
-        .unwrap_or_else(|_| "unknown".to_owned());
+pub(super) fn origin(site: &Site) -> io::Result<String> {
+    let build = quietly(command("git", &["describe", "--always", "--dirty"])).map_err(io::Error::other)?;
     let kafka =
         site.class_path.split(':').find_map(|jar| jar.rsplit_once("/kafka-clients-")?.1.strip_suffix(".jar"));
     let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    format!(
+    Ok(format!(
         "Build {}{} on {} cores ({}).",
         build.trim(),
         kafka.map(|version| format!(" against Kafka {version}")).unwrap_or_default(),
         std::thread::available_parallelism().map_or(1, usize::from),
         model.map_or("unknown CPU", |(_, model)| model),
-    )
+    ))
 }
 
 /// A page with `content` between the markers of `section`.

@@ -47,33 +47,39 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
     let with_kafka = args.against.is_empty() || args.kinds().contains(&Kind::Kafka);
     let site = args.site(with_kafka)?;
     let window = args.seconds.map_or(if args.quick { LEAD_IN } else { WINDOW }, Duration::from_secs_f64);
-    let about = format!(
-        "{} Runs of each: {}, with {} s at each rate.",
-        published::origin(&site),
-        args.runs,
-        window.as_secs_f64()
-    );
+    let origin = match published::origin(&site) {
+        // A quick run publishes nothing, so it also works outside a Git checkout.
+        Err(_) if args.quick => "Build unknown.".to_owned(),
+        origin => origin?,
+    };
+    let about =
+        format!("{origin} Runs of each: {}, with {} s at each rate.", args.runs, window.as_secs_f64());
     println!("{about}");
     let mut results = Results { about, curves: Vec::new() };
-    for _ in 0..args.runs {
-        for series in Series::ALL.into_iter().filter(|it| with_kafka || it.kind() != Kind::Kafka) {
-            let _locked = lock_machine()?;
-            let mut run = Run::start(series, &site, window)?;
-            if series.kind() == Kind::Kafka && !args.quick {
+    let _locked = lock_machine()?;
+    // Each broker serves all its runs, so that Kafka's JVM stays warm. The others are idle meanwhile.
+    let kinds = [Kind::Ottla, Kind::Replicated].into_iter().chain(with_kafka.then_some(Kind::Kafka));
+    let brokers: Vec<_> =
+        kinds.map(|kind| Ok((kind, start(kind, &site, window)?))).collect::<io::Result<_>>()?;
+    let rates_max = if args.quick { 2 } else { usize::MAX };
+    let mut topics = 0;
+    for turn in 0..args.runs {
+        for series in Series::ALL {
+            let Some((kind, broker)) = brokers.iter().find(|(kind, _)| *kind == series.kind()) else {
+                continue;
+            };
+            let mut run = Run { series, broker, topics: &mut topics };
+            if *kind == Kind::Kafka && turn == 0 && !args.quick {
                 run.warm_up()?;
             }
             for partitions in args.overrides.partitions.map_or(PARTITIONS.to_vec(), |it| vec![it]) {
-                results.curves.push(run.curve(
-                    partitions,
-                    window,
-                    if args.quick { 2 } else { usize::MAX },
-                )?);
+                results.curves.push(run.curve(partitions, window, rates_max)?);
                 std::fs::write(&json, results.json()?)?;
                 std::fs::write(json.with_extension("svg"), plot::svg(&results))?;
             }
         }
     }
-    println!("\n{}", results.table());
+    println!("\n{}\n{}", results.table(), results.client_load());
     let is_complete = with_kafka
         && args.overrides.partitions.is_none()
         && results.curves.iter().all(|it| it.saturated_at.is_some());
@@ -91,45 +97,45 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
 
 /// The files that depend on the stored results, with the content that they should have.
 pub(super) fn generated() -> io::Result<published::Files> {
-    if !root().join(RESULTS).try_exists()? {
-        return Ok(Vec::new());
-    }
     let results: Results = serde_json::from_slice(&std::fs::read(root().join(RESULTS))?)?;
     let image = "![End-to-end latency against the rate, for ottla and Apache Kafka](latency-curve.svg)";
     let page = published::page_with(
         published::PAGE,
         "curve",
-        &format!("{image}\n\n{}\n{}\n", results.table(), results.about),
+        &format!("{image}\n\n{}\n{}\n{}\n", results.table(), results.about, results.client_load()),
     )?;
     Ok(vec![page, ("docs/latency-curve.svg", plot::svg(&results))])
 }
 
-/// One broker, which gets a new topic for each rate.
-struct Run {
-    series: Series,
-    broker: Broker,
-    topics: usize,
+fn start(kind: Kind, site: &Site, window: Duration) -> io::Result<Broker> {
+    // A shorter window still spans two checkpoints, and the files of one rate are not deleted during the next.
+    let interval = if kind == Kind::Kafka { WINDOW } else { window.min(WINDOW) }.as_millis().to_string();
+    let properties = [
+        ("log.flush.offset.checkpoint.interval.ms", &*interval),
+        REBALANCE_DELAY,
+        ("log.segment.delete.delay.ms", "100"),
+        ("log.initial.task.delay.ms", "100"),
+    ];
+    Broker::start(kind, site, &properties)
 }
 
-impl Run {
-    fn start(series: Series, site: &Site, window: Duration) -> io::Result<Run> {
-        // A shorter window still spans two checkpoints, and the files of one rate are not deleted during the next.
-        let interval =
-            if series.kind() == Kind::Kafka { WINDOW } else { window.min(WINDOW) }.as_millis().to_string();
-        let properties = [
-            ("log.flush.offset.checkpoint.interval.ms", &*interval),
-            REBALANCE_DELAY,
-            ("log.segment.delete.delay.ms", "100"),
-            ("log.initial.task.delay.ms", "100"),
-        ];
-        Ok(Run { series, broker: Broker::start(series.kind(), site, &properties)?, topics: 0 })
-    }
+/// One run of a series, which gets a new topic for each rate.
+struct Run<'a> {
+    series: Series,
+    broker: &'a Broker,
+    topics: &'a mut usize,
+}
 
+impl Run<'_> {
     fn warm_up(&mut self) -> io::Result<()> {
-        let (mut rounds, mut plan) = (Vec::new(), WARM_UP);
+        let (mut rounds, mut plan, mut was_saturated) = (Vec::new(), WARM_UP, false);
         while !is_warm(&rounds) {
-            match self.step("warm-up", PARTITIONS[0], plan)? {
+            let metrics = self.step("warm-up", PARTITIONS[0], plan)?;
+            // A cold JVM or a single stall says nothing about the rate.
+            let is_repeated = std::mem::replace(&mut was_saturated, metrics.is_none());
+            match metrics {
                 Some(metrics) => rounds.push(metrics),
+                None if !is_repeated => {}
                 None if plan.rate > FIRST_RATES[0] => (rounds, plan.rate) = (Vec::new(), plan.rate / 2),
                 None => break,
             }
@@ -185,12 +191,12 @@ impl Run {
 
     /// Returns `None` if the broker is saturated.
     fn step(&mut self, label: &str, partitions: i32, plan: Plan) -> io::Result<Option<Metrics>> {
-        self.topics += 1;
+        *self.topics += 1;
         let topic =
             self.broker.topic(&format!("curve-{}", self.topics), partitions, self.series.topic_configs())?;
         // Otherwise the write-back of an earlier step would count against this one.
         rustix::fs::syncfs(std::fs::File::open(self.broker.data())?)?;
-        let metrics = fixed_rate::measure(&self.broker, &topic, plan)?;
+        let metrics = fixed_rate::measure(self.broker, &topic, plan)?;
         let line = metrics.as_ref().map_or("saturated".to_owned(), |it| report::run_line(&FIXED_RATE, it));
         println!("{}, {label}, {} records/s: {line}", self.series.name(), plan.rate);
         self.delete(&topic.name).map(|()| metrics)

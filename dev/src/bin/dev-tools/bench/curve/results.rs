@@ -128,6 +128,15 @@ impl Results {
         rates.into_iter().filter_map(median).collect()
     }
 
+    /// Shows whether the clients could have limited the rates of the table.
+    pub(super) fn client_load(&self) -> String {
+        let points = self.curves.iter().flat_map(|curve| {
+            curve.points.iter().chain(&curve.bisections).filter(|it| it.rate == curve.highest_fast_rate())
+        });
+        let cores = points.filter_map(|it| it.metrics.get("client_cores").copied()).fold(0.0, f64::max);
+        format!("At these rates the clients' two threads together use at most {cores:.2} cores.")
+    }
+
     /// The highest rate of each series with a p99 below the limit: the median of the runs, and their range.
     pub(super) fn table(&self) -> String {
         let highest = |curve: &Curve| f64::from(curve.highest_fast_rate());

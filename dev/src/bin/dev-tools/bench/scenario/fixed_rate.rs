@@ -11,7 +11,7 @@ pub(in crate::bench) const FIXED_RATE: Scenario = Scenario {
     name: "fixed-rate",
     about: "4 producers send 50,000 1 KiB records a second to a group of 4; 16 partitions, linger.ms=1",
     more: &[],
-    less: &["p50_ms", "p99_ms", "p999_ms", "max_ms", "broker_cores"],
+    less: &["p50_ms", "p99_ms", "p999_ms", "max_ms", "broker_cores", "client_cores"],
     run,
 };
 

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use kafka_protocol::protocol::{Decodable, Request};
-use ottla::wire::header::encode_request;
-use ottla::wire::versions;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use crate::bench::client::Client;
+use crate::bench::client::{Client, frame_into};
 use crate::bench::load::wrong;
 
 const READ_BYTES_MIN: usize = 256 << 10;
@@ -43,13 +41,8 @@ impl Connection {
     /// `version` must not be flexible.
     pub(super) fn send<Q: Request>(&mut self, version: i16, request: &Q) -> io::Result<()> {
         assert!(!self.is_writing(), "a request waits until the one before it has been written");
-        let api = versions::api(Q::KEY).ok_or_else(|| wrong("unknown API key"))?;
         self.sent += 1;
-        self.output.put_i32(0);
-        encode_request(&mut self.output, api, version, self.sent, Some("bench"));
-        request.encode(&mut self.output, version).map_err(io::Error::other)?;
-        let length = self.output.len() as i32 - 4;
-        self.output[..4].copy_from_slice(&length.to_be_bytes());
+        frame_into(&mut self.output, request, version, self.sent)?;
         self.write()
     }
 

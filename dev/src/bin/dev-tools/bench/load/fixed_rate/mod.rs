@@ -30,7 +30,7 @@ const CONSUMERS: i32 = 4;
 /// The interval of the members' heartbeats and offset commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// A broker that delays a record for this long is saturated, and the producers stop.
-const DELAY_MAX: Duration = Duration::from_secs(3);
+const DELAY_MAX: Duration = Duration::from_secs(2);
 /// A run fails if the broker makes no progress for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How often a waiting thread checks whether the other one has ended.
