@@ -1,6 +1,6 @@
-//! The time to plan `ottla cluster balance` and `drain` for 100,000 partitions with three replicas. The budget is 5 s.
+//! The time to plan `ottla cluster balance` and `drain` for 100,000 partitions with three replicas. The budget is 1 s.
 
-#[path = "../crates/admin/src/admin/balance_plan.rs"]
+#[path = "../crates/admin/src/admin/balance_plan/mod.rs"]
 mod balance_plan;
 
 use balance_plan::{Goal, Placement, PlanBroker, PlanPartition, plan};
@@ -11,9 +11,11 @@ const PARTITIONS: usize = 100_000;
 const RACKS: usize = 3;
 
 /// Partitions of up to `2^size_bits` bytes on the first `used` brokers. All leaders are in one rack.
-fn partitions(used: usize, size_bits: u64) -> Vec<PlanPartition> {
+fn partitions(used: usize, size_bits: u64, per_topic: usize) -> Vec<PlanPartition> {
     let mut rng = Rng::new(1);
-    let partitions = (0..PARTITIONS).map(|_| PlanPartition {
+    let partitions = (0..PARTITIONS).map(|index| PlanPartition {
+        topic: index / per_topic,
+        replication_factor: RACKS,
         bytes: 1 << rng.below(size_bits + 1),
         replicas: (0..RACKS).map(|rack| RACKS * rng.below((used / RACKS) as u64) as usize + rack).collect(),
     });
@@ -27,13 +29,17 @@ fn benches(c: &mut Criterion) {
         ("3-to-6-brokers-empty", 3, 6, 0, Placement::Open, Goal::Balance),
         ("30-to-40-brokers", 30, 40, 34, Placement::Cordoned, Goal::Balance),
         ("90-to-100-brokers", 90, 100, 34, Placement::Open, Goal::Balance),
-        ("drain-1-of-6-brokers", 6, 6, 34, Placement::Drained, Goal::Drain),
+        ("drain-1-of-6-brokers", 6, 6, 34, Placement::Drained, Goal::Place),
     ] {
         let mut brokers: Vec<PlanBroker> =
             (0..count).map(|id: usize| PlanBroker { rack: id % RACKS, placement: Placement::Open }).collect();
         brokers[0].placement = first;
-        let before = partitions(used, size_bits);
-        group.bench_function(name, |b| b.iter(|| plan(&brokers, &before, goal).expect("a plan")));
+        for per_topic in [1, 50, 10_000] {
+            let before = partitions(used, size_bits, per_topic);
+            group.bench_function(format!("{name}/topics-of-{per_topic}"), |b| {
+                b.iter(|| plan(&brokers, &before, goal).expect("a plan"))
+            });
+        }
     }
     group.finish();
 }

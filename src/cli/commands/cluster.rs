@@ -9,13 +9,14 @@ mod log_dirs;
 use std::process::ExitCode;
 
 use super::interrupt::interrupted;
-use super::moves::{self, MoveOptions, parse_rate};
-use super::output::{Confirmation, Output};
+use super::moves::{MoveArgs, rearrange};
+use super::output::Output;
 use super::{CommonArgs, Context, json};
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::partition_states::partition_states;
-use crate::admin::{AdminClient, AdminError, health, reassignment};
+use crate::admin::reassignment::PlanGoal;
+use crate::admin::{AdminClient, AdminError, health};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::telemetry::text::counted;
@@ -39,16 +40,17 @@ enum Action {
         #[arg(long)]
         probe: bool,
     },
-    /// Spread data and leaders evenly over the brokers and racks
+    /// Spread each topic's replicas and leaders evenly over the brokers and racks
     Balance(MoveArgs),
-    /// Move all replicas off a broker
+    /// Move all replicas off brokers, which may be offline
     Drain {
-        /// The id of the broker
-        broker: NodeId,
+        /// The ids of the brokers
+        #[arg(required = true, value_delimiter = ',')]
+        brokers: Vec<NodeId>,
         #[command(flatten)]
         args: MoveArgs,
     },
-    /// Cordon, drain and unregister a broker; run it again after an interruption
+    /// Cordon, drain and unregister brokers; run it again after an interruption
     Decommission(decommission::DecommissionArgs),
     /// Elect the preferred leaders, or with --unclean any leader for offline partitions
     Elect(elect::ElectArgs),
@@ -60,23 +62,16 @@ enum Action {
     LogDirs(log_dirs::LogDirsArgs),
 }
 
-#[derive(clap::Args)]
-struct MoveArgs {
-    /// The copy rate of each broker in bytes per second; 0 means unlimited
-    #[arg(long, default_value = "50M", value_name = "RATE", value_parser = parse_rate)]
-    throttle: u64,
-    #[command(flatten)]
-    confirmation: Confirmation,
-}
-
 pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterArgs) -> ExitCode {
     super::run(env, environment, &args.common, async |context| {
         let client = context.connect().await?;
         match &args.action {
             Action::Describe => describe(context.out, &client).await,
             Action::Health { probe } => check_health(context, &client, *probe).await,
-            Action::Balance(args) => rearrange(context, &client, None, args).await,
-            Action::Drain { broker, args } => rearrange(context, &client, Some(*broker), args).await,
+            Action::Balance(args) => rearrange(context, &client, PlanGoal::Balance, args).await,
+            Action::Drain { brokers, args } => {
+                rearrange(context, &client, PlanGoal::Drain(brokers), args).await
+            }
             Action::Decommission(args) => decommission::run(context.out, &client, args).await,
             Action::Elect(args) => elect::run(context.out, &client, args).await,
             Action::Controllers(args) => controllers::run(context, &client, args).await,
@@ -184,25 +179,4 @@ async fn check_health(context: &Context<'_>, client: &AdminClient, probes: bool)
         }
     });
     Ok(())
-}
-
-async fn rearrange(
-    context: &Context<'_>,
-    client: &AdminClient,
-    drained: Option<NodeId>,
-    args: &MoveArgs,
-) -> Result<(), AdminError> {
-    if let Some(partition) = reassignment::list(client).await?.keys().next() {
-        return Err(moves::in_progress(partition));
-    }
-    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
-    let storage = moves::storage(context.out, client, &nodes, drained).await;
-    let moves = reassignment::plan(&nodes, &partition_states(client).await?, &storage, drained)?;
-    let options = MoveOptions {
-        confirmation: args.confirmation,
-        throttle: args.throttle,
-        waits: true,
-        elects_all: drained.is_none(),
-    };
-    moves::execute(context, client, &moves, storage.bytes_to_copy(&moves), options).await
 }

@@ -461,7 +461,9 @@ pub(crate) struct Moves<'a> {
 
 #[derive(Serialize)]
 pub(crate) struct Decommission<'a> {
+    /// The first of `brokers`.
     pub(crate) broker: NodeId,
+    pub(crate) brokers: &'a [NodeId],
     pub(crate) dry_run: bool,
     pub(crate) moves: Vec<Move<'a>>,
     pub(crate) unregistered: bool,

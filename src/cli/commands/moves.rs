@@ -1,4 +1,4 @@
-//! Shows, confirms and carries out replica moves, for `cluster balance`, `drain`, `decommission` and `reassign start`.
+//! Shows, confirms and carries out replica moves, for `cluster balance`, `drain`, `decommission`, `topics alter` and `reassign start`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,16 +11,27 @@ use super::interrupt::interrupted;
 use super::json;
 use super::output::{Confirmation, Output};
 use super::partition_file::Assignments;
-use crate::admin::cluster::ClusterNode;
+use crate::admin::cluster::{self, ClusterNode, EndpointType};
 use crate::admin::elections::{self, ElectionType};
 use crate::admin::partition_states::{partition_states, replica_sizes};
-use crate::admin::reassignment::{self, ClusterStorage, Move, PartitionErrors};
+use crate::admin::reassignment::{self, ClusterStorage, Move, PartitionErrors, PlanGoal};
 use crate::admin::throttles::Throttles;
 use crate::admin::{AdminClient, AdminError, KafkaError, log_dirs};
 use crate::telemetry::text::{counted, id_list};
 use crate::types::{CollectBTree, ErrorCode, NodeId, TopicPartition};
 
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// A name that only an ACL for all topics is expected to match.
+const PROBE_TOPIC: &str = ".ottla-decommission";
+
+#[derive(clap::Args)]
+pub(super) struct MoveArgs {
+    /// The copy rate of each broker in bytes per second; 0 means unlimited
+    #[arg(long, default_value = "50M", value_name = "RATE", value_parser = parse_rate)]
+    pub(super) throttle: u64,
+    #[command(flatten)]
+    pub(super) confirmation: Confirmation,
+}
 
 pub(super) struct MoveOptions {
     pub(super) confirmation: Confirmation,
@@ -49,12 +60,22 @@ pub(super) fn uncordon_command(broker: NodeId) -> String {
     format!("ottla configs delete --broker {broker} cordoned.log.dirs")
 }
 
+/// Listings omit the topics that the user may not describe, so `action` would appear to be complete without them.
+pub(super) async fn check_topic_access(client: &AdminClient, action: &str) -> Result<(), AdminError> {
+    let (names, denied) = ([PROBE_TOPIC.to_owned()], ErrorCode::TopicAuthorizationFailed);
+    let response = client.metadata(Some(names.as_slice())).await?;
+    if response.topics.iter().any(|topic| topic.error_code == denied.code()) {
+        return Err(KafkaError::new(denied, format!("{action} needs Describe on all topics")).into());
+    }
+    Ok(())
+}
+
 /// Reads the sizes and cordons of the online brokers, and notes what limits the plan.
 pub(in crate::cli) async fn storage(
     out: &Output,
     client: &AdminClient,
     nodes: &[ClusterNode],
-    drained: Option<NodeId>,
+    drained: &[NodeId],
 ) -> ClusterStorage {
     let mut storage = ClusterStorage::default();
     for id in nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id) {
@@ -65,7 +86,7 @@ pub(in crate::cli) async fn storage(
                 continue;
             }
         };
-        if Some(id) != drained
+        if !drained.contains(&id)
             && !dirs.is_empty()
             && dirs.iter().all(|dir| dir.is_cordoned || dir.status.is_err())
         {
@@ -112,6 +133,28 @@ pub(in crate::cli) async fn validated(
         moves.push(Move { partition: partition.clone(), from, to });
     }
     Ok(moves)
+}
+
+/// Plans the moves that reach `goal`, and executes them.
+pub(super) async fn rearrange(
+    context: &Context<'_>,
+    client: &AdminClient,
+    goal: PlanGoal<'_>,
+    args: &MoveArgs,
+) -> Result<(), AdminError> {
+    if let Some(partition) = reassignment::list(client).await?.keys().next() {
+        return Err(in_progress(partition));
+    }
+    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+    let storage = storage(context.out, client, &nodes, goal.drained()).await;
+    let moves = reassignment::plan(&nodes, &partition_states(client).await?, &storage, goal)?;
+    let options = MoveOptions {
+        confirmation: args.confirmation,
+        throttle: args.throttle,
+        waits: true,
+        elects_all: matches!(goal, PlanGoal::Balance),
+    };
+    execute(context, client, &moves, storage.bytes_to_copy(&moves), options).await
 }
 
 pub(super) async fn execute(
@@ -165,7 +208,12 @@ pub(super) async fn execute(
 /// Prints the moves, which copy `bytes`, and returns a summary for the confirmation.
 pub(super) fn show_plan(out: &Output, moves: &[Move], bytes: u64) -> String {
     let copies = counted(moves.iter().flat_map(Move::adding).count(), "replica");
-    let summary = format!("{}, copying {copies} ({})", counted(moves.len(), "partition"), HumanBytes(bytes));
+    let mut summary =
+        format!("{}, copying {copies} ({})", counted(moves.len(), "partition"), HumanBytes(bytes));
+    let removed: usize = moves.iter().map(|it| it.from.len().saturating_sub(it.to.len())).sum();
+    if removed > 0 {
+        summary += &format!(" and deleting {} without replacement", counted(removed, "replica"));
+    }
     if !moves.is_empty() && !out.is_json() {
         out.table(
             &["PARTITION", "FROM", "TO"],

@@ -1,5 +1,6 @@
 //! `ottla topics`.
 
+mod alter;
 mod deleted;
 
 use std::collections::BTreeMap;
@@ -50,20 +51,8 @@ enum Action {
     },
     /// Create topics
     Create(CreateArgs),
-    /// Add partitions to a topic. Keys then map to other partitions, and this cannot be undone
-    Alter {
-        /// The topic
-        topic: String,
-        /// The new total number of partitions
-        #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
-        partitions: i32,
-        /// The brokers of each new partition, as in 1:2,2:3
-        #[arg(long, value_name = "LIST", value_parser = values::replica_assignment)]
-        replica_assignment: Option<ReplicaAssignment>,
-        /// Only validate the request
-        #[arg(long)]
-        dry_run: bool,
-    },
+    /// Add partitions to a topic, or change its replication factor
+    Alter(alter::AlterArgs),
     /// Delete topics and all their records
     Delete {
         /// The topics
@@ -143,17 +132,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
         }
         Action::Describe { topics } => describe(cx, client, topics).await?,
         Action::Create(args) => create(cx, client, args).await?,
-        Action::Alter { topic, partitions, replica_assignment, dry_run } => {
-            let assignment = replica_assignment.clone().unwrap_or_default().0;
-            let result = topics::add_partitions(client, topic, *partitions, &assignment, *dry_run).await;
-            let item = cx.out.item(
-                json::TopicChange { name: topic, partition_count: *partitions },
-                &result.map_err(item_error),
-            );
-            cx.out.changes("topics", &[item], *dry_run, ["grow", "Grew"], &|_| {
-                format!("topic {topic} to {partitions} partitions")
-            });
-        }
+        Action::Alter(args) => alter::run(cx, client, args).await?,
         Action::Delete { topics, if_exists, confirmation } => {
             delete(cx, client, topics, *if_exists, *confirmation).await?
         }

@@ -15,7 +15,7 @@ use crate::admin::cluster::{self, EndpointType};
 use crate::admin::items::has_code;
 use crate::admin::log_dirs::{self, LogDir};
 use crate::admin::partition_states::partition_states;
-use crate::admin::reassignment::{self, Move};
+use crate::admin::reassignment::{self, Move, PlanGoal};
 use crate::admin::throttles::Throttles;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::Environment;
@@ -209,7 +209,7 @@ async fn generate(
         return Err(AdminError::Other(format!("Topic {topic} not found.")));
     }
     let mut nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
-    let storage = moves::storage(out, client, &nodes, None).await;
+    let storage = moves::storage(out, client, &nodes, &[]).await;
     nodes.retain(|node| brokers.contains(&node.id) && !node.is_fenced);
     if let Some(id) = brokers.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
         return Err(AdminError::Other(format!("Broker {id} is offline or does not exist")));
@@ -222,7 +222,7 @@ async fn generate(
             "Not all brokers have rack information. Add --disable-rack-aware to ignore racks".to_owned(),
         ));
     }
-    let planned = reassignment::assign(&nodes, &states, &storage, None)?;
+    let planned = reassignment::assign(&nodes, &states, &storage, PlanGoal::Balance)?;
     out.line("Current partition replica assignment");
     out.line(&Locations::default().file(&planned, |it| it.from.as_slice()));
     out.line("");

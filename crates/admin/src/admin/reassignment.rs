@@ -62,30 +62,42 @@ impl ClusterStorage {
 
 pub type PartitionErrors = BTreeMap<TopicPartition, KafkaError>;
 
-/// The moves that balance the cluster, or that empty the broker `drained`.
+/// What a plan is for.
+#[derive(Clone, Copy)]
+pub enum PlanGoal<'a> {
+    Balance,
+    /// Empties these brokers.
+    Drain(&'a [NodeId]),
+    /// Gives each partition of these topics so many replicas.
+    ReplicationFactor(&'a BTreeSet<String>, usize),
+}
+
+impl<'a> PlanGoal<'a> {
+    pub fn drained(self) -> &'a [NodeId] {
+        if let PlanGoal::Drain(brokers) = self { brokers } else { &[] }
+    }
+}
+
+/// The moves that reach `goal`.
 pub fn plan(
     nodes: &[ClusterNode],
     states: &PartitionStates,
     storage: &ClusterStorage,
-    drained: Option<NodeId>,
+    goal: PlanGoal<'_>,
 ) -> Result<Vec<Move>, AdminError> {
-    let online: BTreeSet<NodeId> =
-        nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect_btree();
-    if let Some(id) = drained.filter(|id| !known_brokers(nodes, states).contains(id)) {
+    let known = known_brokers(nodes, states);
+    if let Some(id) = goal.drained().iter().find(|id| !known.contains(id)) {
         return Err(AdminError::Other(format!(
             "Broker {id} does not exist. List the brokers with `ottla cluster describe`"
         )));
     }
-    if let Some(id) = states
-        .values()
-        .flat_map(|state| &state.replicas)
-        .find(|id| !online.contains(*id) && Some(**id) != drained)
-    {
-        return Err(AdminError::Other(format!(
-            "Broker {id} has replicas but is offline. Start it, or move its replicas with `ottla cluster drain {id}` or `ottla reassign start`"
-        )));
+    match goal {
+        PlanGoal::Balance => check_online(nodes, states).and_then(|()| check_racks(nodes))?,
+        PlanGoal::ReplicationFactor(..) => check_racks(nodes)?,
+        // A drain may be urgent.
+        PlanGoal::Drain(_) => {}
     }
-    let mut moves = assign(nodes, states, storage, drained)?;
+    let mut moves = assign(nodes, states, storage, goal)?;
     moves.retain(|it| it.from != it.to);
     if let Some(it) = moves.iter().find(|it| states[&it.partition].leader < 0) {
         return Err(AdminError::Other(format!(
@@ -96,43 +108,96 @@ pub fn plan(
     Ok(moves)
 }
 
+fn check_online(nodes: &[ClusterNode], states: &PartitionStates) -> Result<(), AdminError> {
+    let mut offline = known_brokers(&[], states);
+    offline.retain(|id| nodes.iter().all(|node| node.id != *id || node.is_fenced));
+    if let Some(id) = offline.first() {
+        let all = offline.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        return Err(AdminError::Other(format!(
+            "Broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
+        )));
+    }
+    Ok(())
+}
+
+/// The brokers without a rack would count as one rack, so a few brokers could get a replica of every partition.
+fn check_racks(nodes: &[ClusterNode]) -> Result<(), AdminError> {
+    let online = || nodes.iter().filter(|node| !node.is_fenced);
+    match online().find(|node| node.rack.is_some()).zip(online().find(|node| node.rack.is_none())) {
+        Some((with, without)) => Err(AdminError::Other(format!(
+            "Broker {} has a rack, but broker {} has none. Set broker.rack on all brokers or on none",
+            with.id, without.id
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// The brokers that are in `nodes` or have a replica, in order.
-fn known_brokers(nodes: &[ClusterNode], states: &PartitionStates) -> Vec<NodeId> {
+pub fn known_brokers(nodes: &[ClusterNode], states: &PartitionStates) -> Vec<NodeId> {
     let replicas = states.values().flat_map(|state| state.replicas.iter().copied());
     Vec::from_iter(nodes.iter().map(|node| node.id).chain(replicas).collect_btree::<BTreeSet<_>>())
 }
 
-/// Assigns every partition of `states` to the online `nodes`. Without `drained`, it also balances them.
+/// Assigns every partition of `states`. Only online `nodes` get new replicas, and a balance also empties all other brokers.
 pub fn assign(
     nodes: &[ClusterNode],
     states: &PartitionStates,
     storage: &ClusterStorage,
-    drained: Option<NodeId>,
+    goal: PlanGoal<'_>,
 ) -> Result<Vec<Move>, AdminError> {
-    let online: BTreeMap<_, _> =
-        nodes.iter().filter(|node| !node.is_fenced).map(|node| (node.id, &node.rack)).collect_btree();
-    let ids = known_brokers(nodes, states);
+    let (ids, is_balance) = (known_brokers(nodes, states), matches!(goal, PlanGoal::Balance));
     let racks = Vec::from_iter(nodes.iter().map(|node| &node.rack).collect_btree::<BTreeSet<_>>());
-    let brokers = ids.iter().map(|id| PlanBroker {
-        rack: online.get(id).and_then(|rack| racks.binary_search(rack).ok()).unwrap_or(racks.len()),
-        placement: if !online.contains_key(id) || Some(*id) == drained {
-            Placement::Drained
-        } else if storage.cordoned.contains(id) {
-            Placement::Cordoned
-        } else {
-            Placement::Open
-        },
+    let brokers = ids.iter().map(|id| {
+        let node = nodes.iter().find(|node| node.id == *id);
+        let is_offline = node.is_none_or(|node| node.is_fenced);
+        PlanBroker {
+            rack: node.and_then(|node| racks.binary_search(&&node.rack).ok()).unwrap_or(racks.len()),
+            placement: if (is_offline && is_balance) || goal.drained().contains(id) {
+                Placement::Drained
+            } else if is_offline || storage.cordoned.contains(id) {
+                Placement::Cordoned
+            } else {
+                Placement::Open
+            },
+        }
     });
-    let partitions = states.iter().map(|(partition, state)| PlanPartition {
-        bytes: storage.sizes.get(partition).copied().unwrap_or(0),
-        replicas: state.replicas.iter().map(|id| ids.partition_point(|other| other < id)).collect(),
+    let (mut topic, mut last_name) = (0, None);
+    let partitions = states.iter().map(|(partition, state)| {
+        topic += usize::from(last_name.replace(&partition.topic) != Some(&partition.topic));
+        let replication_factor = match goal {
+            PlanGoal::ReplicationFactor(topics, factor) if topics.contains(&*partition.topic) => factor,
+            _ => state.replicas.len(),
+        };
+        // A lower replication factor first removes the replicas that are out of sync.
+        let mut replicas = state.replicas.clone();
+        if replicas.len() > replication_factor {
+            // The controller completes such a move only when all remaining replicas are in sync.
+            replicas.retain(|id| nodes.iter().any(|node| node.id == *id && !node.is_fenced));
+        }
+        while replicas.len() > replication_factor
+            && let Some(lagging) = replicas.iter().rposition(|id| !state.isr.contains(id))
+        {
+            replicas.remove(lagging);
+        }
+        PlanPartition {
+            topic,
+            replication_factor,
+            bytes: storage.sizes.get(partition).copied().unwrap_or(0),
+            replicas: replicas.iter().map(|id| ids.partition_point(|other| other < id)).collect(),
+        }
     });
-    let goal = if drained.is_some() { Goal::Drain } else { Goal::Balance };
-    let planned = balance_plan::plan(&brokers.collect::<Vec<_>>(), &partitions.collect::<Vec<_>>(), goal).map_err(|index| {
+    let (brokers, partitions): (Vec<_>, Vec<_>) = (brokers.collect(), partitions.collect());
+    let planned = balance_plan::plan(&brokers, &partitions, if is_balance { Goal::Balance } else { Goal::Place }).map_err(|index| {
         let partition = states.keys().nth(index).map_or_else(String::new, TopicPartition::to_string);
-        AdminError::Other(format!(
-            "{partition} has more replicas than brokers would remain. Add or uncordon a broker, or remove a replica with `ottla reassign start`"
-        ))
+        AdminError::Other(match goal {
+            PlanGoal::ReplicationFactor(_, factor) => format!(
+                "Too few brokers can take {factor} replicas of {partition}. Add, start or uncordon a broker"
+            ),
+            _ => format!(
+                "{partition} has more replicas than brokers would remain. Add, start or uncordon a broker, or remove a replica with \
+                 `ottla topics alter --replication-factor`"
+            ),
+        })
     })?;
     let moves = states.iter().zip(planned).map(|((partition, state), planned)| Move {
         partition: partition.clone(),

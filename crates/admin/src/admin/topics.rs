@@ -32,8 +32,22 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// That of the partition with the fewest replicas.
     pub fn replication_factor(&self) -> usize {
-        self.partitions.first().map_or(0, |it| it.replicas.len())
+        self.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(0)
+    }
+
+    /// Each partition's index and its number of replicas once the [`moving_replicas`] have moved. Those must have been listed before
+    /// the topic was described, or a move that ends in between would count with both its old and its new replicas.
+    pub(super) fn target_replication_factors(
+        &self,
+        moving: &BTreeMap<Partition, [Vec<NodeId>; 2]>,
+    ) -> impl Iterator<Item = (i32, usize)> {
+        self.partitions.iter().map(move |it| {
+            let leaving =
+                moving.get(&(self.name.clone(), it.index)).map_or(&[][..], |[_, removing]| removing);
+            (it.index, it.replicas.iter().filter(|id| !leaving.contains(id)).count())
+        })
     }
 }
 

@@ -1,42 +1,49 @@
-//! `ottla cluster decommission`: cordons, drains and unregisters a broker.
+//! `ottla cluster decommission`: cordons, drains and unregisters brokers.
 //!
-//! The command keeps no state. Each step follows from the metadata, so a second run continues an interrupted one. Replicas leave the
+//! The command keeps no state. Each step follows from the metadata, so a second run continues an interrupted one. Replicas leave a
 //! broker only through reassignments, which complete once their replacements are in the ISR.
 
-use crate::admin::cluster::{self, EndpointType, QuorumRole};
+use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::items::has_code;
 use crate::admin::partition_states::partition_states;
-use crate::admin::reassignment::{self, Move};
+use crate::admin::reassignment::{self, Move, PlanGoal};
 use crate::admin::throttles::{self, Throttles};
 use crate::admin::{AdminClient, AdminError, KafkaError, deleted_topics, log_dirs};
 use crate::cli::commands::json;
-use crate::cli::commands::moves::{self, MoveOptions, parse_rate};
-use crate::cli::commands::output::{Confirmation, Output};
+use crate::cli::commands::moves::{self, MoveArgs, MoveOptions};
+use crate::cli::commands::output::Output;
+use crate::telemetry::text::id_list;
 use crate::types::{ErrorCode, NodeId, TopicPartition};
 
 /// Topics that are created before the cordon takes effect need another round of moves.
 const ROUNDS_MAX: usize = 5;
-/// A name that only an ACL for all topics is expected to match.
-const PROBE_TOPIC: &str = ".ottla-decommission";
 
 #[derive(clap::Args)]
 pub(super) struct DecommissionArgs {
-    /// The id of the broker
-    broker: NodeId,
-    /// The copy rate of each broker in bytes per second; 0 means unlimited
-    #[arg(long, default_value = "50M", value_name = "RATE", value_parser = parse_rate)]
-    throttle: u64,
-    /// Continue although restorable deleted topics may have replicas on the broker
+    /// The ids of the brokers
+    #[arg(required = true, value_delimiter = ',')]
+    brokers: Vec<NodeId>,
+    /// Continue although restorable deleted topics may have replicas on the brokers
     #[arg(long)]
     ignore_deleted_topics: bool,
     #[command(flatten)]
-    confirmation: Confirmation,
+    moves: MoveArgs,
+}
+
+impl DecommissionArgs {
+    /// "broker 4" or "brokers [4,5]".
+    fn names(&self) -> String {
+        match &self.brokers[..] {
+            [only] => format!("broker {only}"),
+            several => format!("brokers {}", id_list(several)),
+        }
+    }
 }
 
 /// The work that is left.
 struct Plan {
-    is_registered: bool,
-    is_online: bool,
+    /// The leaving brokers that are registered.
+    registered: Vec<ClusterNode>,
     moves: Vec<Move>,
     /// The number of moves, at the start of `moves`, that are already in progress.
     resumed: usize,
@@ -48,32 +55,36 @@ pub(super) async fn run(
     client: &AdminClient,
     args: &DecommissionArgs,
 ) -> Result<(), AdminError> {
-    let (broker, dry_run) = (args.broker, args.confirmation.dry_run);
-    check_topic_access(client, broker).await?;
-    let Plan { is_registered, is_online, moves: mut moved, bytes_to_copy, .. } =
-        plan(out, client, broker).await?;
-    if is_registered && !is_online {
+    let (names, dry_run) = (args.names(), args.moves.confirmation.dry_run);
+    moves::check_topic_access(client, &format!("Finding the replicas of {names}")).await?;
+    let Plan { registered, moves: mut moved, bytes_to_copy, .. } = plan(out, client, &args.brokers).await?;
+    for broker in registered.iter().filter(|node| node.is_fenced).map(|node| node.id) {
         out.warn_once(&format!(
             "Broker {broker} is offline, so its replicas of topics that an ACL hides from this user cannot be found"
         ));
     }
-    let has_work = is_registered || !moved.is_empty();
-    if has_work {
+    let mut leaving = args.brokers.clone();
+    leaving.retain(|id| {
+        registered.iter().any(|node| node.id == *id) || moved.iter().any(|it| it.from.contains(id))
+    });
+    if !leaving.is_empty() {
         check_deleted_topics(out, client, args).await?;
         let summary = moves::show_plan(out, &moved, bytes_to_copy);
         out.confirm(
-            args.confirmation,
-            &format!("Cordon broker {broker}, reassign {summary}, and unregister the broker?"),
+            args.moves.confirmation,
+            &format!("Cordon {names}, reassign {summary}, and unregister {names}?"),
         )?;
     }
-    if has_work && !dry_run {
-        if is_online {
-            cordon(out, client, broker).await?;
+    if !leaving.is_empty() && !dry_run {
+        for node in registered.iter().filter(|node| !node.is_fenced) {
+            cordon(out, client, node.id).await?;
         }
         moved = drain(out, client, args).await?;
         check_deleted_topics(out, client, args).await?;
-        unregister(client, broker).await?;
-        note_next_steps(out, client, broker).await;
+        for &broker in &leaving {
+            unregister(client, broker).await?;
+        }
+        note_next_steps(out, client, &leaving).await;
     }
     let items = moved.iter().map(|it| json::Move {
         topic: &it.partition.topic,
@@ -82,45 +93,36 @@ pub(super) async fn run(
         to: &it.to,
         error: None,
     });
-    out.result(
-        &json::Decommission {
-            broker,
-            dry_run,
-            moves: items.collect(),
-            unregistered: is_registered && !dry_run,
-        },
-        |out| {
-            out.line(&match (has_work, dry_run) {
+    let json = json::Decommission {
+        broker: args.brokers[0],
+        brokers: &args.brokers,
+        dry_run,
+        moves: items.collect(),
+        unregistered: !registered.is_empty() && !dry_run,
+    };
+    out.result(&json, |out| {
+        for broker in &args.brokers {
+            out.line(&match (leaving.contains(broker), dry_run) {
                 (false, _) => format!("Broker {broker} is not registered and has no replicas."),
                 (true, true) => {
                     format!("Dry run: broker {broker} would be cordoned, drained and unregistered.")
                 }
                 (true, false) => format!("Broker {broker} has no replicas and is unregistered."),
             });
-        },
-    );
+        }
+    });
     Ok(())
 }
 
-/// Listings omit the topics that the user may not describe, so a broker with their last replicas would appear to be empty.
-async fn check_topic_access(client: &AdminClient, broker: NodeId) -> Result<(), AdminError> {
-    let (names, denied) = ([PROBE_TOPIC.to_owned()], ErrorCode::TopicAuthorizationFailed);
-    let response = client.metadata(Some(names.as_slice())).await?;
-    if response.topics.iter().any(|topic| topic.error_code == denied.code()) {
-        let why = format!("Finding the replicas of broker {broker} needs Describe on all topics");
-        return Err(KafkaError::new(denied, why).into());
-    }
-    Ok(())
-}
-
-async fn plan(out: &Output, client: &AdminClient, broker: NodeId) -> Result<Plan, AdminError> {
+async fn plan(out: &Output, client: &AdminClient, brokers: &[NodeId]) -> Result<Plan, AdminError> {
     let ongoing = reassignment::list(client).await?;
-    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+    let mut nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
     let mut states = partition_states(client).await?;
+    let has_leaving = |replicas: &[NodeId]| replicas.iter().any(|id| brokers.contains(id));
     let mut planned = Vec::new();
     for (partition, reassigning) in &ongoing {
         let it = reassigning.to_move(partition);
-        if it.to.contains(&broker) || !it.from.contains(&broker) {
+        if has_leaving(&it.to) || !has_leaving(&it.from) {
             return Err(moves::in_progress(partition));
         }
         if let Some(state) = states.get_mut(partition) {
@@ -128,21 +130,18 @@ async fn plan(out: &Output, client: &AdminClient, broker: NodeId) -> Result<Plan
         }
         planned.push(it);
     }
-    let bytes_to_copy = if states.values().any(|state| state.replicas.contains(&broker)) {
-        let storage = moves::storage(out, client, &nodes, Some(broker)).await;
-        planned.extend(reassignment::plan(&nodes, &states, &storage, Some(broker))?);
+    let bytes_to_copy = if states.values().any(|state| has_leaving(&state.replicas)) {
+        let storage = moves::storage(out, client, &nodes, brokers).await;
+        // An earlier run may have finished with some of the brokers.
+        let mut drained = reassignment::known_brokers(&nodes, &states);
+        drained.retain(|id| brokers.contains(id));
+        planned.extend(reassignment::plan(&nodes, &states, &storage, PlanGoal::Drain(&drained))?);
         storage.bytes_to_copy(&planned)
     } else {
         moves::copied_bytes(client, &planned).await?.1
     };
-    let node = nodes.iter().find(|node| node.id == broker);
-    Ok(Plan {
-        is_registered: node.is_some(),
-        is_online: node.is_some_and(|node| !node.is_fenced),
-        moves: planned,
-        resumed: ongoing.len(),
-        bytes_to_copy,
-    })
+    nodes.retain(|node| brokers.contains(&node.id));
+    Ok(Plan { registered: nodes, moves: planned, resumed: ongoing.len(), bytes_to_copy })
 }
 
 /// Reassignments do not move the logs of deleted topics, and no request reports where they are.
@@ -164,9 +163,10 @@ async fn check_deleted_topics(
     };
     let Some(topic) = deleted.first() else { return Ok(()) };
     Err(AdminError::Other(format!(
-        "The deleted topic {} can still be restored, and may have its last replica on broker {}. Restore or purge the topics of \
+        "The deleted topic {} can still be restored, and may have its last replica on {}. Restore or purge the topics of \
          `ottla topics list --deleted`, or pass --ignore-deleted-topics",
-        topic.name, args.broker
+        topic.name,
+        args.names()
     )))
 }
 
@@ -187,20 +187,20 @@ async fn cordon(out: &Output, client: &AdminClient, broker: NodeId) -> Result<()
     Ok(())
 }
 
-/// Returns the completed moves, once the broker has no replicas.
+/// Returns the completed moves, once the brokers have no replicas.
 async fn drain(out: &Output, client: &AdminClient, args: &DecommissionArgs) -> Result<Vec<Move>, AdminError> {
-    let broker = args.broker;
+    let names = args.names();
     let options = MoveOptions {
-        confirmation: args.confirmation,
-        throttle: args.throttle,
+        confirmation: args.moves.confirmation,
+        throttle: args.moves.throttle,
         waits: true,
         elects_all: false,
     };
     let mut moved = Vec::new();
     for _ in 0..ROUNDS_MAX {
-        let round = plan(out, client, broker).await?;
+        let round = plan(out, client, &args.brokers).await?;
         if round.moves.is_empty() {
-            if round.is_online {
+            for broker in round.registered.iter().filter(|node| !node.is_fenced).map(|node| node.id) {
                 client.retrying(async || check_empty(client, broker).await).await?;
             }
             return Ok(moved);
@@ -210,13 +210,13 @@ async fn drain(out: &Output, client: &AdminClient, args: &DecommissionArgs) -> R
         let (errors, _) = moves::carry_out(out, client, &round.moves, &options).await?;
         if let Some((partition, error)) = errors.first_key_value() {
             return Err(AdminError::Other(format!(
-                "Cannot move {partition}, so broker {broker} stays registered: {error}"
+                "Cannot move {partition}, so {names} cannot be unregistered: {error}"
             )));
         }
         moved.extend(round.moves);
     }
     Err(AdminError::Other(format!(
-        "Broker {broker} keeps getting new replicas. Stop creating topics, and run the command again"
+        "New replicas keep being placed on {names}. Stop creating topics, and run the command again"
     )))
 }
 
@@ -246,15 +246,15 @@ async fn unregister(client: &AdminClient, broker: NodeId) -> Result<(), AdminErr
     )))
 }
 
-/// The broker is unregistered by now, so a failed check only omits its advice.
-async fn note_next_steps(out: &Output, client: &AdminClient, broker: NodeId) {
+/// The brokers are unregistered by now, so a failed check only omits its advice.
+async fn note_next_steps(out: &Output, client: &AdminClient, brokers: &[NodeId]) {
     if let Ok(Some(id)) = throttles::throttled_broker(client).await {
         out.note(&format!("Broker {id} has a replication throttle. If a killed run left it, run `ottla reassign cancel --remove-throttles`"));
     }
     let quorum = cluster::quorum(client).await;
-    if quorum.is_ok_and(|quorum| {
-        quorum.replicas.iter().any(|it| it.id == broker && it.role != QuorumRole::Observer)
-    }) {
+    let voters =
+        quorum.iter().flat_map(|quorum| &quorum.replicas).filter(|it| it.role != QuorumRole::Observer);
+    for broker in voters.map(|it| it.id).filter(|id| brokers.contains(id)) {
         out.note(&format!(
             "Node {broker} is still a voter. Remove it with `ottla cluster controllers remove {broker}`"
         ));

@@ -99,6 +99,7 @@ impl Export {
         client: &AdminClient,
         includes_internal: bool,
     ) -> Result<Vec<Value>, AdminError> {
+        let moving = topics::moving_replicas(client).await?;
         let mut all = topics::describe(client, None).await?;
         all.retain(|it| !it.is_internal);
         let count = all.len();
@@ -111,16 +112,20 @@ impl Export {
         }
         let names: Vec<String> = all.iter().map(|it| it.name.clone()).collect();
         let described = configs::describe(client, ConfigKind::Topic, &names).await?;
-        let moving = topics::moving_replicas(client).await?;
         let mut entries = Vec::new();
         for (topic, settings) in all.iter().zip(described) {
             let name = &topic.name;
             let settings = topic.error.clone().map_or(settings, Err).map_err(|error| {
                 KafkaError::new(error.code, format!("Cannot describe topic {name} and its settings"))
             })?;
-            // During a reassignment, a partition has both its old and its new replicas.
-            let leaving = moving.get(&(name.clone(), 0)).map_or(0, |[_, removing]| removing.len());
-            let factor = topic.replication_factor().saturating_sub(leaving);
+            let factors = || topic.target_replication_factors(&moving).map(|(_, factor)| factor);
+            let factor = factors().max().unwrap_or(0);
+            if let Some(lowest) = factors().min().filter(|lowest| *lowest < factor) {
+                self.omissions.push(format!(
+                    "The partitions of topic {name} have {lowest} to {factor} replicas, and only the highest count is exported. \
+                     Run `ottla topics alter {name} --replication-factor {factor}`"
+                ));
+            }
             let mut entry =
                 json!({ "name": name, "partitions": topic.partitions.len(), "replicationFactor": factor });
             for it in settings.into_iter().filter(|it| it.is_override && !prune::is_throttle(&it.key)) {

@@ -191,16 +191,20 @@ impl Planner<'_> {
         if let Some(error) = &topic.error {
             return Err(AdminError::Kafka(error.clone()).into());
         }
-        let (name, count, factor) = (&topic.name, topic.partitions.len() as i32, topic.replication_factor());
+        let (name, count) = (&topic.name, topic.partitions.len() as i32);
         if let Some((at, wanted)) = spec.replication_factor
-            && wanted as usize != factor
+            && topic.partitions.iter().any(|it| it.replicas.len() != wanted as usize)
         {
             // During a reassignment, a partition has both its old and its new replicas.
             let moving = topics::moving_replicas(self.client).await?;
-            let leaving = moving.get(&(name.clone(), 0)).map_or(0, |[_, removing]| removing.len());
-            if wanted as usize + leaving != factor {
+            let described = topics::describe(self.client, Some(std::slice::from_ref(name))).await?;
+            let current = described.iter().find(|it| it.error.is_none()).unwrap_or(topic);
+            let differing =
+                current.target_replication_factors(&moving).find(|(_, factor)| *factor != wanted as usize);
+            if let Some((index, factor)) = differing {
                 return Err(at.error(format!(
-                    "Topic {name} has replication factor {factor}. Change it with `ottla reassign`"
+                    "Topic {name} has replication factor {factor} in partition {index}. Change it with \
+                     `ottla topics alter {name} --replication-factor {wanted}`"
                 )));
             }
         }

@@ -1,0 +1,117 @@
+"""Changing replication factors, and emptying several brokers, with ottla's command line."""
+import json
+import signal
+import subprocess
+
+import pytest
+
+from rig import places
+from rig.admin import create_topics
+from rig.cluster import Cluster
+from rig.wait import until
+
+pytestmark = pytest.mark.ottla_only("this is ottla's command line")
+
+
+def command(node, line):
+    return [places.OTTLA, *line.split(), "-b", node.bootstrap]
+
+
+def cli(node, line, stdin="", status=0):
+    done = subprocess.run(command(node, line), input=stdin, capture_output=True, text=True, timeout=90, check=False)
+    assert done.returncode == status, done
+    return done
+
+
+def result(node, line):
+    return json.loads(cli(node, line + " --json").stdout)
+
+
+def replicas(node, topic):
+    return [it["replicas"] for it in result(node, f"topics describe {topic}")["topics"][0]["partitions"]]
+
+
+def online(node):
+    return [it["id"] for it in result(node, "cluster describe")["brokers"] if not it["fenced"]]
+
+
+def test_the_replication_factor_of_every_partition_changes(new_cluster, tmp_path):
+    properties = {"offsets.topic.replication.factor": 1, "offsets.topic.num.partitions": 2}
+    cluster = new_cluster("cli-factor", controllers=1, properties=properties)
+    node, file = cluster.node(1), tmp_path / "topics.yaml"
+    create_topics(cluster, "t", assignment=[[1]] * 3)
+    cli(node, "produce t -p 1", stdin="a\nb\n")
+    assert cli(node, "consume t --group g --until-end").stdout == "a\nb\n"
+
+    def factors():
+        return {it["name"]: it["replication_factor"] for it in result(node, "topics list --internal")["topics"]}
+
+    cli(node, "reassign start t -p 0 -r 1,2,3 --wait --yes")
+    file.write_text("topics:\n  - {name: t, partitions: 3, replicationFactor: 3}\n")
+    assert factors() == {"t": 1, "__consumer_offsets": 1}
+    assert "replication factor 1 in partition 1" in cli(node, f"apply {file}", status=1).stderr
+    assert "have 1 to 3 replicas" in cli(node, "export").stderr
+
+    assert "Too few brokers" in cli(node, "topics alter t -r 4 --yes", status=1).stderr
+    assert "UNKNOWN_TOPIC_OR_PARTITION" in cli(node, "topics alter missing -r 2 --yes", status=1).stderr
+    assert "--yes" in cli(node, "topics alter t -r 3", status=2).stderr
+    cli(node, "topics alter --all -r 3 --yes")
+    assert factors() == {"t": 3, "__consumer_offsets": 3}
+    assert "Nothing to change" in cli(node, f"apply {file}").stdout
+
+    cluster.node(2).stop()
+    until("broker 2 is offline", lambda: online(node) == [1, 3])
+    cli(node, "configs set --topic t min.insync.replicas=2")
+    until("the command warns", lambda: "min.insync.replicas=2" in cli(node, "topics alter t -r 2 --dry-run").stderr)
+    assert "deleting 3 replicas" in cli(node, "topics alter t -r 2 --yes").stdout
+    assert replicas(node, "t") == [[1, 3]] * 3
+    assert cli(node, "consume t --until-end").stdout == "a\nb\n"
+
+
+def test_two_dead_brokers_are_drained_and_decommissioned(new_cluster):
+    cluster = new_cluster("cli-two-dead", nodes=5, controllers=1)
+    node = cluster.node(1)
+    create_topics(cluster, "t", assignment=[[1, 2, 4], [2, 3, 5], [4, 5, 3]])
+    create_topics(cluster, "wide", assignment=[[2, 3, 4, 5]])
+    cli(node, "produce t -p 2", stdin="a\nb\n")
+    for number in (4, 5):
+        cluster.node(number).kill()
+    until("both brokers are fenced", lambda: online(node) == [1, 2, 3])
+    assert "`ottla cluster drain 4 5`" in cli(node, "cluster balance --yes", status=1).stderr
+    cli(node, "topics alter wide -r 3 --yes")
+    assert replicas(node, "wide") == [[2, 3, 1]]
+    assert [sorted(it["to"]) for it in result(node, "cluster drain 4 5 --dry-run")["moves"]] == [[1, 2, 3]] * 3
+    cli(node, "cluster drain 4 --yes")
+    assert [set(it) & {4, 5} for it in replicas(node, "t")] == [set(), {5}, {5}]
+    assert result(node, "cluster decommission 4 5 --yes")["brokers"] == [4, 5]
+    until("both are unregistered", lambda: len(result(node, "cluster describe")["brokers"]) == 3)
+    assert [sorted(it) for it in replicas(node, "t")] == [[1, 2, 3]] * 3
+    assert cli(node, "consume t --until-end").stdout == "a\nb\n"
+
+
+def test_a_drain_under_nohup_survives_a_hang_up(new_cluster):
+    cluster = new_cluster("cli-nohup", nodes=2, controllers=1)
+    node = cluster.node(1)
+    create_topics(cluster, "t", assignment=[[2]])
+    cli(node, "produce t", stdin=("x" * 100_000 + "\n") * 120)
+    words = ["nohup", *command(node, "cluster drain 2 --throttle 1 --yes")]
+    with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as mover:
+        try:
+            until("the move starts", lambda: result(node, "reassign list")["reassignments"])
+            mover.send_signal(signal.SIGHUP)
+            for number in (1, 2):
+                cli(node, f"configs delete --broker {number} leader.replication.throttled.rate follower.replication.throttled.rate")
+            output = mover.communicate(timeout=60)[0]
+        finally:
+            mover.kill()
+    assert (mover.returncode, replicas(node, "t")) == (0, [[1]]), output
+
+
+def test_racks_on_only_some_brokers_are_rejected(ends):
+    cluster = ends(Cluster("cli-some-racks", nodes=2, controllers=1))
+    cluster.node(2).properties["broker.rack"] = "a"
+    cluster.node(2).write_config()
+    cluster.start()
+    until("both brokers are online", lambda: online(cluster.node(1)) == [1, 2])
+    for line in ["cluster balance --yes", "topics alter --all -r 2 --yes"]:
+        assert "Broker 2 has a rack, but broker 1 has none" in cli(cluster.node(1), line, status=1).stderr
