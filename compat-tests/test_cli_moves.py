@@ -49,7 +49,7 @@ def test_the_replication_factor_of_every_partition_changes(new_cluster, tmp_path
     cli(node, "reassign start t -p 0 -r 1,2,3 --wait --yes")
     file.write_text("topics:\n  - {name: t, partitions: 3, replicationFactor: 3}\n")
     assert factors() == {"t": 1, "__consumer_offsets": 1}
-    assert "replication factor 1 in partition 1" in cli(node, f"apply {file}", status=1).stderr
+    assert "replication factor 1 in partition 1" in cli(node, f"apply {file}", status=2).stderr
     assert "have 1 to 3 replicas" in cli(node, "export").stderr
 
     assert "Too few brokers" in cli(node, "topics alter t -r 4 --yes", status=1).stderr
@@ -100,7 +100,7 @@ def test_a_drain_under_nohup_survives_a_hang_up(new_cluster):
             until("the move starts", lambda: result(node, "reassign list")["reassignments"])
             mover.send_signal(signal.SIGHUP)
             for number in (1, 2):
-                cli(node, f"configs delete --broker {number} leader.replication.throttled.rate follower.replication.throttled.rate")
+                cli(node, f"configs delete --yes --broker {number} leader.replication.throttled.rate follower.replication.throttled.rate")
             output = mover.communicate(timeout=60)[0]
         finally:
             mover.kill()
