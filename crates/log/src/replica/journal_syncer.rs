@@ -16,8 +16,7 @@ use crate::types::TopicPartition;
 
 /// Faster commits do not overlap: they wait for the CPU more than for the disk.
 const SLOW_COMMIT: Duration = Duration::from_micros(500);
-/// A task completes a commit of more partitions, so that the next commit does not wait for their locks and wake-ups. For fewer,
-/// waking a thread for that task costs more than it saves.
+/// A task completes a commit of more partitions, so that the next commit does not wait for their locks and wake-ups.
 const COMPLETED_INLINE_MAX: usize = 32;
 
 /// The partitions of a broker.

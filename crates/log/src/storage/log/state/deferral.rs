@@ -40,8 +40,8 @@ pub(in crate::storage::log) struct Deferral {
     countdown: u16,
     /// The time of the last such append.
     appended_at: Ms,
-    /// The journal's round at the last small append.
-    round: Round,
+    /// The low bits of the journal's round at the last small append. Every idle log has this struct.
+    round: u16,
     /// Rises while the log has more than three small appends for every two of its commits, and falls otherwise.
     density: u16,
     /// Whether the last append waits in the tail for the next commit to begin, to share a write and a journal entry with later ones.
@@ -51,7 +51,7 @@ pub(in crate::storage::log) struct Deferral {
 impl Deferral {
     /// Counts a small append, and returns true if further ones are likely to follow before the next commit.
     fn is_dense(&mut self, round: Round) -> bool {
-        self.density = if std::mem::replace(&mut self.round, round) == round {
+        self.density = if std::mem::replace(&mut self.round, round as u16) == round as u16 {
             (self.density + 2).min(2 * DENSE_ABOVE)
         } else {
             self.density.saturating_sub(1)
