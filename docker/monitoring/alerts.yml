@@ -77,6 +77,13 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: "Run ottla groups describe to see its members."
+      - alert: BalanceStalled
+        expr: max by (job) (ottla_balance_stalled_moves) > 0 or max by (job) (ottla_balance_goals{state="stalled"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partition moves or goals of the balancer make no progress"
+          description: "See docs/runbooks/move-stalled.md."
       - alert: MirrorFailed
         expr: max by (job, mirror, topic) (ottla_mirror_topic_state{state="FAILED"}) > 0
         for: 1m

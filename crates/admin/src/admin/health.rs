@@ -4,6 +4,7 @@
 //! A check that could not run is evidence too, so that it is never taken for health. Known causes cannot cover every outage, so both then
 //! run the [`trial`], which sends what clients send.
 
+mod balance;
 mod gather;
 mod mirrors;
 mod probe;
@@ -18,6 +19,7 @@ pub use ottla_core::health::{
     Code, Conditions, ExitNotice, MetadataProblems, NodeReport, PRODUCERS_MAX, QuorumProblem, ReportQuery,
 };
 
+pub use self::balance::{balance_conditions, describe_work, open_goals};
 pub use self::gather::{controller_state, describe_rejections, diagnose};
 pub use self::mirrors::add_mirrors;
 pub use self::probe::probe;
@@ -172,7 +174,8 @@ impl Diagnosis {
             let more = (occurrences.omitted > 0).then(|| format!("{} more", occurrences.omitted));
             for detail in occurrences.details.into_iter().chain(more) {
                 let (code, item) = match (known, broker) {
-                    (Some(code @ Code::NodeExited), _) | (Some(code), None) => (code, detail),
+                    (Some(code), None) => (code, detail),
+                    (Some(code), Some(_)) if !concerns_reporter(code) => (code, detail),
                     (Some(code @ Code::LogDirectoryFailed), Some(id)) => (code, format!("{id}:{detail}")),
                     (Some(code), Some(id)) => (code, format!("broker {id}: {detail}")),
                     (None, Some(id)) => {
@@ -279,6 +282,12 @@ impl Diagnosis {
         };
         format!("{label}: {} ({examples}{more})", counted(items.len(), "partition"))
     }
+}
+
+/// False for what a broker reports about other nodes or the whole cluster.
+fn concerns_reporter(code: Code) -> bool {
+    use Code::{BalanceAdvised, BalancePaused, BalanceStalled, BalanceWaitsForUpgrade, NodeExited};
+    !matches!(code, NodeExited | BalanceStalled | BalanceWaitsForUpgrade | BalancePaused | BalanceAdvised)
 }
 
 /// Up to `count` items, in their order. Further partitions of a topic are dropped first, so that one topic cannot hide the others.

@@ -32,6 +32,14 @@ fn only_complete_evidence_is_healthy() {
 }
 
 #[test]
+fn notices_are_shown_and_never_change_the_status() {
+    let report = r#"{"notices":{"BALANCE_STALLED":{"details":["x"]},"NEW":{"details":["y"]}}}"#;
+    let diagnosis = with_tag(NODE_REPORT_TAG, report);
+    assert_eq!(diagnosis.status(), Status::Healthy);
+    assert_eq!(Vec::from_iter(diagnosis.items), [(Code::BalanceStalled, vec!["x".to_owned()])]);
+}
+
+#[test]
 fn an_older_release_still_reports_its_unreadable_partitions() {
     let diagnosis = with_tag(UNREADABLE_PARTITIONS_TAG, "1 partition (t-0)");
     assert_eq!(diagnosis.items[&Code::UnreadablePartitions], ["broker 1: 1 partition (t-0)"]);
@@ -99,6 +107,7 @@ fn every_code_is_documented_with_its_severity_and_runbook() {
 #[test]
 fn advice_does_not_assume_that_a_node_has_stopped() {
     assert!(Code::BrokersDown.info().next_step.contains("Restart one that runs but was unregistered"));
+    assert!(Code::BrokersDown.info().next_step.contains("`ottla cluster decommission`"));
     assert!(Code::ALL.iter().all(|code| !code.info().next_step.contains("Start them")));
 }
 

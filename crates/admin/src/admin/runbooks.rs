@@ -41,6 +41,7 @@ pub static RUNBOOKS: &[Runbook] = runbooks![
     "mirror-source-written",
     "mirror-stalled",
     "mirror-switch-stuck",
+    "move-stalled",
     "no-active-controller",
     "partition-offline",
     "power-loss",

@@ -78,7 +78,7 @@ codes! {
         "They may have stopped or moved. If one has exited, its last log line has the cause. If it runs, request its /health/cluster.";
     BrokersDown = "BROKERS_DOWN", Problem, None,
         "Brokers are fenced or not registered",
-        "If one has exited, its last log line has the cause. Start those that have stopped. Restart one that runs but was unregistered. If one is gone for good, move its replicas with `ottla cluster drain`.";
+        "If one has exited, its last log line has the cause. Start those that have stopped. Restart one that runs but was unregistered. If one is gone for good, replace its replicas and unregister it with `ottla cluster decommission`.";
     LogDirectoryFailed = "LOG_DIRECTORY_FAILED", Problem, Some("disk-failed"),
         "Log directories have failed and are offline",
         "Repair or replace the disks.";
@@ -178,6 +178,9 @@ codes! {
     TombstoneRemovalHeld = "TOMBSTONE_REMOVAL_HELD", Warning, None,
         "Expired tombstones and transaction markers are kept, because some replicas have not compacted the records before them",
         "Start or upgrade the brokers that are named, and check their log cleaners. If one is gone for good, reassign its replicas.";
+    BalanceStalled = "BALANCE_STALLED", Warning, Some("move-stalled"),
+        "Partition moves or goals of the balancer make no progress",
+        "Resolve the cause that the evidence names. They then continue by themselves.";
     RequestsRejected = "REQUESTS_REJECTED", Warning, None,
         "Brokers recently rejected or throttled requests",
         "Unless that is intended, correct the clients or the limits. `ottla explain cluster` names the clients.";
@@ -202,6 +205,15 @@ codes! {
     SchemaRecordsSkipped = "SCHEMA_RECORDS_SKIPPED", Info, Some("schemas-unavailable"),
         "The schema registry skipped records of _schemas, so schemas or settings may be missing",
         "The brokers' logs give the offsets and the causes. Import the versions that are missing.";
+    BalanceWaitsForUpgrade = "BALANCE_WAITS_FOR_UPGRADE", Info, None,
+        "Balancing waits for the upgrade of nodes that run an older release",
+        "Finish the upgrade. Until then the cluster accepts no goal, and starts no move by itself.";
+    BalancePaused = "BALANCE_PAUSED", Info, None,
+        "Balancing is paused",
+        "It resumes by itself when the cause has ended. `ottla cluster balance --status` shows what is left to do.";
+    BalanceAdvised = "BALANCE_ADVISED", Info, None,
+        "Moving replicas or leaders would balance the cluster",
+        "Run `ottla cluster balance`, or set cluster.balance.mode=on to balance continuously.";
 }
 
 impl Code {

@@ -83,6 +83,28 @@ metrics! {
         /// Bytes in the cache of remote data.
         REMOTE_CACHE_BYTES: Gauge "ottla_remote_storage_cache_bytes" [];
     }
+    "Balancing" "The broker that plans the moves reports these series as of its last round. Until all nodes are upgraded, it reports only the first." {
+        /// 1 while the mode `on` or a goal waits, as for an outage or an upgrade. `ottla cluster health` names the cause.
+        BALANCE_PAUSED: Gauge "ottla_balance_paused" [];
+        /// The busiest broker's `bytes`, `traffic` or `leaders`, divided by the mean.
+        BALANCE_IMBALANCE: Gauge "ottla_balance_imbalance_ratio" [kind];
+        /// Goals that are `active`, `waiting` or `stalled`.
+        BALANCE_GOALS: Gauge "ottla_balance_goals" [state];
+        /// Moves that the balancer has started and that are not stalled.
+        BALANCE_RUNNING_MOVES: Gauge "ottla_balance_running_moves" [];
+        /// Moves that make no progress.
+        BALANCE_STALLED_MOVES: Gauge "ottla_balance_stalled_moves" [];
+        /// Partitions that have yet to get other replicas or another leader, including those that are moving.
+        BALANCE_REMAINING_MOVES: Gauge "ottla_balance_remaining_moves" [];
+        /// Bytes left to copy.
+        BALANCE_REMAINING_BYTES: Gauge "ottla_balance_remaining_bytes" [];
+        /// The copy rate of all moves.
+        BALANCE_RATE: Gauge "ottla_balance_bytes_per_second" [];
+        /// The estimated time until the moves end. It is absent while nothing is being copied.
+        BALANCE_ETA: Gauge "ottla_balance_eta_seconds" [];
+        /// Bytes that `ottla cluster balance` would copy. It is 0 unless the mode is `advise`.
+        BALANCE_ADVISED_BYTES: Gauge "ottla_balance_advised_bytes" [];
+    }
     "Mirroring" "These series exist while the cluster has a mirror. The first four come from the mirror's coordinator. In the others, each broker covers the partitions that it leads, and omits unknown values and `STOPPED` topics." {
         /// 1, with the topic's state as a label.
         MIRROR_STATE: Gauge "ottla_mirror_topic_state" [mirror, topic, state];

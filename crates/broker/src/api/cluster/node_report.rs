@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join3;
 
 use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access};
-use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery};
+use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery, balance_conditions};
 use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::stats::RequestStats;
 use crate::api::{Broker, RequestContext, Services};
@@ -23,7 +23,9 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
     let is_for_users = !matches!(query, ReportQuery::Transactions(_));
     let is_allowed = (is_for_users && cx.is_allowed(Operation::Describe, Resource::Cluster))
         || cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
-    let mut report = NodeReport::default();
+    // A caller that is denied must still learn which RPCs it may send without losing its connection.
+    let serves_balancing = matches!(query, ReportQuery::Controller) && broker.config.is_broker;
+    let mut report = NodeReport { serves_balancing, ..NodeReport::default() };
     match query {
         _ if !is_allowed => report.is_denied = true,
         ReportQuery::Controller => {}
@@ -32,7 +34,8 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         ReportQuery::Conditions => {
             let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
             let stats = cx.connection.stats.as_ref().map(|it| &*it.node);
-            report.conditions = conditions_for(broker, cx.services(), cx.security(), stats, user).await
+            report.conditions = conditions_for(broker, cx.services(), cx.security(), stats, user).await;
+            report.notices = notices(cx.services());
         }
         ReportQuery::TrialPlan => report.plan = Some(health_trial::plan(cx)),
         ReportQuery::ShareCoordinator => report.failures = health_trial::ask_share_coordinator(broker).await,
@@ -60,7 +63,15 @@ pub async fn conditions(
     security: &NodeSecurity,
     stats: &RequestStats,
 ) -> Conditions {
-    conditions_for(broker, services, security, Some(stats), None).await
+    let mut conditions = conditions_for(broker, services, security, Some(stats), None).await;
+    conditions.0.extend(notices(services).0);
+    conditions
+}
+
+/// Only the planning broker has any.
+fn notices(services: &Services) -> Conditions {
+    let status = services.balancer().and_then(|it| it.latest_status());
+    status.map(|it| balance_conditions(&it)).unwrap_or_default()
 }
 
 /// With a `user`, the problems of mirrors name no group that the user may not describe.

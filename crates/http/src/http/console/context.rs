@@ -109,13 +109,18 @@ impl ConsoleSession {
         self.console.monitor.broker().is_some_and(|broker| broker.image().has_mirrors())
     }
 
+    /// Unlike a request that is denied, this check is not recorded as a rejection.
+    pub(super) fn may_describe_cluster(&self) -> bool {
+        let User { principal, address, .. } = &self.user;
+        may_describe_cluster(&self.console.monitor.security, principal, *address, Purpose::Filter)
+    }
+
     /// The cluster's health as this node sees it. Returns `None` unless the user may describe the cluster.
     pub(super) async fn health(&self) -> Option<Arc<Diagnosis>> {
-        let (monitor, User { principal, address, .. }) = (&self.console.monitor, &self.user);
-        if !may_describe_cluster(&monitor.security, principal, *address, Purpose::Filter) {
+        if !self.may_describe_cluster() {
             return None;
         }
-        Some(monitor.cluster_health().await)
+        Some(self.console.monitor.cluster_health().await)
     }
 
     /// Runs the future that `work` returns on a thread for blocking calls, where a long rendering delays no Kafka request. The future

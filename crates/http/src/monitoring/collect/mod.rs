@@ -1,5 +1,6 @@
 //! Turns a snapshot into series, one file for each part of the node.
 
+mod balance;
 mod controller;
 mod groups;
 mod mirrors;
@@ -23,6 +24,7 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
     if snapshot.broker.config.is_broker {
         replicas::write(snapshot, out)?;
         tiering::write(snapshot, out)?;
+        balance::write(snapshot, out)?;
         mirrors::write(snapshot, out)?;
         #[cfg(feature = "schema-registry")]
         schemas::write(snapshot, out)?;

@@ -17,7 +17,7 @@ use crate::http::console::{ConsoleSession, FormFields};
 use crate::types::NodeId;
 
 /// How long a page waits for details that it can do without.
-const DETAIL_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const DETAIL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a change may take to reach this node before the next page is shown without it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 const PROPAGATION_INTERVAL: Duration = Duration::from_millis(20);
@@ -97,8 +97,15 @@ impl Context {
 
 /// Limits the wait for a detail, so that a broker that is down degrades a page instead of holding it up.
 pub(super) async fn promptly<T>(detail: Pending<'_, Result<T, AdminError>>) -> Result<T, AdminError> {
-    let late = || format!("A broker did not respond within {} s", DETAIL_TIMEOUT.as_secs());
-    timeout(DETAIL_TIMEOUT, detail).await.unwrap_or_else(|_| Err(AdminError::Unreachable(late())))
+    within(DETAIL_TIMEOUT, detail).await
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    detail: Pending<'_, Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    let late = || format!("A broker did not respond within {} s", limit.as_secs());
+    timeout(limit, detail).await.unwrap_or_else(|_| Err(AdminError::Unreachable(late())))
 }
 
 /// Waits until a change that the controller has committed is visible here, so that the next page shows it.

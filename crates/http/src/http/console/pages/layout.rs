@@ -17,6 +17,7 @@ const SECTIONS: &[(&str, &str, &str, &str)] = &[
     #[cfg(feature = "schema-registry")]
     ("Schemas", "/schemas", "M9 4H7v6l-3 2 3 2v6h2M15 4h2v6l3 2-3 2v6h-2", "/schema"),
     ("Transactions", "/transactions", "M4 8h15l-4-4M20 16H5l4 4", "/transaction"),
+    ("Balance", "/topics/reassignments", "M5 20v-9M12 20V5M19 20v-9M3 8h5M16 8h5", "/topics/reassignments"),
     ("Mirrors", "/mirrors", "M12 3v18M8 7l-5 5 5 5zM16 7l5 5-5 5z", "/mirror"),
     ("Clients", "/clients", "M3 5h18v11H3zM8 20h8M12 16v4", "/client"),
     ("ACLs", "/acls", "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4", "/acl"),

@@ -3,6 +3,7 @@
 
 mod acls;
 mod assets;
+mod balance;
 mod clients;
 mod context;
 mod delete_records;

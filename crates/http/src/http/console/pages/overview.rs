@@ -1,8 +1,10 @@
 //! The overview of the cluster, the samples for its charts, and the page of one broker.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use askama::Template;
+use futures_util::future::join;
 use serde_json::json;
 
 use super::context::{Context, promptly};
@@ -10,7 +12,7 @@ use super::failure::{Needs as _, Outcome, Resource};
 use super::form::Form;
 use super::text::{self, Url};
 use super::view::{Card, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Reply, explain, settings, topic};
+use super::{Reply, balance, explain, settings, topic};
 use crate::admin::activity::GroupQuery;
 use crate::admin::cluster::{self, ClusterNode, EndpointType, Quorum, QuorumRole};
 use crate::admin::configs::ConfigKind;
@@ -18,7 +20,11 @@ use crate::admin::explain::Severity;
 use crate::admin::health::{Code, Diagnosis, Liveness, Status, controller_state, describe_rejections};
 use crate::admin::partition_states::log_dirs;
 use crate::admin::topics::{self, Topic};
+use crate::schema::balance::BrokerStatus;
 use crate::types::{CollectBTree, ErrorCode, NodeId};
+
+/// How long the overview waits for disk use and traffic. The health check runs meanwhile.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The label, the name in the script and the unit of a line.
 type Series = (&'static str, &'static str, &'static str);
@@ -64,7 +70,17 @@ fn health(diagnosis: &Diagnosis, topics: &[Topic]) -> Notice {
     notice
 }
 
-fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) -> Table {
+fn disk_use((used, capacity): (u64, u64)) -> Span {
+    let percent = (u128::from(used) * 100 / u128::from(capacity.max(1))).min(100) as i64;
+    Span::text(&format!("{percent}% of {}", text::size(capacity))).sorted_as(percent)
+}
+
+fn broker_table(
+    nodes: &[ClusterNode],
+    topics: &[Topic],
+    diagnosis: &Diagnosis,
+    loads: &[BrokerStatus],
+) -> Table {
     // The numbers of led partitions, of replicas, and of replicas outside the ISR.
     let mut counts: BTreeMap<NodeId, [usize; 3]> = nodes.iter().map(|node| (node.id, [0; 3])).collect_btree();
     for partition in topics.iter().flat_map(|topic| &topic.partitions) {
@@ -75,10 +91,22 @@ fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) 
             *behind += usize::from(!partition.isr.contains(id));
         }
     }
-    let columns = ["Broker", "Status", "Address", "Rack", "#Leaders", "#Replicas", "#Not in ISR"];
+    let columns = [
+        "Broker",
+        "Status",
+        "Address",
+        "Rack",
+        "#Leaders",
+        "#Replicas",
+        "#Not in ISR",
+        "#Disk used",
+        "#In/s",
+        "#Out/s",
+    ];
     let mut table = Table::new(&columns, "No broker is registered.");
     for (id, [led, replicas, behind]) in counts {
         let node = nodes.iter().find(|node| node.id == id);
+        let load = loads.iter().find(|it| it.id == id && it.is_measured);
         table.push(row![
             Span::link(&format!("Broker {id}"), Url::new("/broker").with("id", &id.to_string()))
                 .class("nowrap"),
@@ -97,6 +125,9 @@ fn broker_table(nodes: &[ClusterNode], topics: &[Topic], diagnosis: &Diagnosis) 
             } else {
                 Span::count(0)
             },
+            load.and_then(|it| it.disk).map_or_else(Span::none, disk_use),
+            Span::size(load.map(|it| it.bytes_in)),
+            Span::size(load.map(|it| it.bytes_out)),
         ]);
     }
     table
@@ -130,8 +161,9 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
     let topics = topics::describe(&cx.client, None).await?;
     let query = GroupQuery { limit: 1, ..GroupQuery::default() };
     let groups = promptly(Box::pin(cx.client.group_summaries(&query))).await.ok();
-    let permitted = cx.session.health().await.ok_or(ErrorCode::ClusterAuthorizationFailed);
-    let permitted = permitted.needs("Describe", Resource::Cluster);
+    let (permitted, status) = join(cx.session.health(), balance::status(cx, LOAD_TIMEOUT)).await;
+    let permitted =
+        permitted.ok_or(ErrorCode::ClusterAuthorizationFailed).needs("Describe", Resource::Cluster);
     let mut diagnosis = match &permitted {
         Ok(diagnosis) => Diagnosis::clone(diagnosis),
         Err(_) => Diagnosis::of_controller(controller_state(&cx.client).await),
@@ -154,8 +186,18 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
             groups.filter(|it| it.failures.is_empty()).map_or_else(Span::none, |it| Span::count(it.total)),
         ),
     ]);
-    let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`.", cluster.id));
-    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis).sortable(cx));
+    let (loads, remark) = match status {
+        Ok(it) if it.waits_for_upgrade.is_empty() => {
+            (it.brokers, "Disk use is that of a broker's fullest disk.".to_owned())
+        }
+        Ok(_) => (Vec::new(), "Disk use and traffic are unknown until all nodes are upgraded.".to_owned()),
+        Err(failure) => (
+            Vec::new(),
+            format!("Disk use and traffic are unknown. {}", failure.sentence(&cx.session.principal)),
+        ),
+    };
+    let brokers = Card::new("Brokers").note(&format!("The cluster id is `{}`. {remark}", cluster.id));
+    let brokers = brokers.with(&broker_table(&cluster.nodes, &topics, &diagnosis, &loads).sortable(cx));
     let summary = match &permitted {
         Ok(_) => health(&diagnosis, &topics),
         Err(failure) => cx.lacking("the health, the charts and the quorum", failure),

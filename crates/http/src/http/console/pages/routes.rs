@@ -3,8 +3,8 @@
 use super::context::{Context, Pending};
 use super::failure::Outcome;
 use super::{
-    Reply, acls, clients, delete_records, deleted_topics, explain, group, group_reset, groups, mirrors,
-    overview, produce, quotas, reassignments, records, runbook, setting_change, settings, topic, topics,
+    Reply, acls, balance, clients, delete_records, deleted_topics, explain, group, group_reset, groups,
+    mirrors, overview, produce, quotas, records, runbook, setting_change, settings, topic, topics,
     transactions, users,
 };
 
@@ -39,7 +39,7 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/topics", topics::list),
     route!("/topics/new", topics::new, topics::create),
     route!("/topics/deleted", deleted_topics::list),
-    route!("/topics/reassignments", reassignments::list),
+    route!("/topics/reassignments", balance::show),
     route!("/topics/restore", deleted_topics::restore_form, deleted_topics::restore),
     route!("/topics/purge", deleted_topics::purge_form, deleted_topics::purge),
     route!("/topic", topic::partitions),

@@ -10,13 +10,9 @@ use super::{Done, Reply};
 use crate::admin::topics::{self, NewTopic, Topic};
 use crate::admin::{doubts, units};
 
-/// The frame of the lists of live topics, deleted topics and reassignments.
+/// The frame of the lists of live and deleted topics.
 pub(super) fn frame() -> Page {
-    let tabs = vec![
-        ("Live", Url::new("/topics")),
-        ("Deleted", Url::new("/topics/deleted")),
-        ("Reassignments", Url::new("/topics/reassignments")),
-    ];
+    let tabs = vec![("Live", Url::new("/topics")), ("Deleted", Url::new("/topics/deleted"))];
     Page { tabs, ..Page::new("Topics") }.action(Span::primary("Create topic", Url::new("/topics/new")))
 }
 
