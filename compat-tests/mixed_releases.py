@@ -12,8 +12,10 @@ import pytest
 
 from rig import places
 from rig.admin import create_topics
+from rig.cli import cli, replicas, result
 from rig.cluster import Cluster
 from rig.load import Load, check, fill
+from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
 
@@ -74,3 +76,38 @@ def test_both_releases_lead_and_follow(released: Path, ends: Callable[[Cluster],
         assert node.stop()[0] == 0
     for topic in ("old-leads", "new-leads"):
         assert len({(node.data / f"{topic}-0" / f"{0:020}.log").read_bytes() for node in cluster.nodes}) == 1, f"the replicas of {topic} differ"
+
+
+def test_balancing_waits_for_the_upgrade_and_the_commands_work_meanwhile(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    cluster = ends(Cluster("mixed-balance"))
+    for node in cluster.nodes:
+        node.program = released
+    cluster.start()
+    new = cluster.node(2)
+
+    def upgrade(number: int) -> None:
+        assert cluster.node(number).stop()[0] == 0
+        cluster.node(number).program = places.OTTLA
+        cluster.start()
+        cluster.until_in_sync("t")
+
+    def waits_for() -> list[int]:
+        nodes: list[int] = result(new, "cluster balance --status")["waits_for_upgrade"]
+        return nodes
+
+    create_topics(cluster, "t", assignment=[[1, 3]] * 3)
+    cli(cluster.node(1), "produce t -p 0", stdin="a\nb\n")
+    upgrade(2)
+    until("two nodes are old", lambda: waits_for() == [1, 3])
+    assert cli(new, "cluster balance --status").stdout == "Balancing waits for the upgrade of nodes [1,3].\n"
+    assert "waits for the upgrade of nodes [1,3]" in cli(new, "cluster balance --detach --yes", status=1).stderr
+    assert "has no balancer" in cli(cluster.node(1), "cluster balance --status", status=1).stderr
+    assert "waits for the upgrade of nodes [1,3]" in cli(new, "cluster drain 3 --yes").stderr
+    assert [sorted(it) for it in replicas(new, "t")] == [[1, 2]] * 3
+
+    for number in (1, 3):
+        upgrade(number)
+    until("no node is old", lambda: waits_for() == [])
+    cli(new, "topics alter t -r 3 --detach --yes")
+    until("the cluster adds the replicas", lambda: cluster.in_sync("t", 3))
+    assert cli(new, "consume t --until-end").stdout == "a\nb\n"

@@ -79,7 +79,7 @@ def test_create_update_and_prune(node, tmp_path):
         "Updated topic orders", "  retention.ms: 604800000 -> 86400000", loss,
     ]
     login(node, "app", "hunter3")
-    for setting, why in (("partitions: 1", "cannot be reduced"), ("replicationFactor: 2", "ottla topics alter orders")):
+    for setting, why in (("partitions: 1", "cannot be reduced"), ("replicationFactor: 2", "Too few brokers")):
         assert why in deploy.run("apply", "-", stdin=f"topics: [{{name: orders, {setting}}}]", status=2).stderr
 
     nothing = json.dumps({"topics": [], "users": [], "acls": [], "quotas": []})

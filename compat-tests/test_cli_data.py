@@ -269,7 +269,7 @@ def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
     for stop in [signal.SIGINT, signal.SIGKILL]:
         with running(node, "reassign", "start", "t", "-p", 0, "-r", "1,3", "--throttle", 1, "--yes") as mover:
             assert [r["adding"] for r in until("the move starts", lambda: result(node, "reassign", "list")["reassignments"])] == [[3]]
-            assert b"being reassigned" in cli(node, "cluster", "balance", "--yes", status=1).stderr
+            assert b"reassign" in cli(node, "cluster", "balance", "--dry-run").stderr
             mover.send_signal(stop)
             assert mover.wait(30) != 0
         if stop == signal.SIGKILL:

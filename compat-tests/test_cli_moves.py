@@ -1,38 +1,14 @@
 """Changing replication factors, and emptying several brokers, with ottla's command line."""
-import json
 import signal
-import subprocess
 
 import pytest
 
-from rig import places
 from rig.admin import create_topics
+from rig.cli import LARGE, cli, moving, online, reassignments, replicas, result
 from rig.cluster import Cluster
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("this is ottla's command line")
-
-
-def command(node, line):
-    return [places.OTTLA, *line.split(), "-b", node.bootstrap]
-
-
-def cli(node, line, stdin="", status=0):
-    done = subprocess.run(command(node, line), input=stdin, capture_output=True, text=True, timeout=90, check=False)
-    assert done.returncode == status, done
-    return done
-
-
-def result(node, line):
-    return json.loads(cli(node, line + " --json").stdout)
-
-
-def replicas(node, topic):
-    return [it["replicas"] for it in result(node, f"topics describe {topic}")["topics"][0]["partitions"]]
-
-
-def online(node):
-    return [it["id"] for it in result(node, "cluster describe")["brokers"] if not it["fenced"]]
 
 
 def test_the_replication_factor_of_every_partition_changes(new_cluster, tmp_path):
@@ -49,7 +25,7 @@ def test_the_replication_factor_of_every_partition_changes(new_cluster, tmp_path
     cli(node, "reassign start t -p 0 -r 1,2,3 --wait --yes")
     file.write_text("topics:\n  - {name: t, partitions: 3, replicationFactor: 3}\n")
     assert factors() == {"t": 1, "__consumer_offsets": 1}
-    assert "replication factor 1 in partition 1" in cli(node, f"apply {file}", status=2).stderr
+    assert "replicationFactor: 1 to 3 -> 3" in cli(node, f"apply {file}", status=2).stderr
     assert "have 1 to 3 replicas" in cli(node, "export").stderr
 
     assert "Too few brokers" in cli(node, "topics alter t -r 4 --yes", status=1).stderr
@@ -83,7 +59,7 @@ def test_two_dead_brokers_are_drained_and_decommissioned(new_cluster):
     assert [sorted(it["to"]) for it in result(node, "cluster drain 4 5 --dry-run")["moves"]] == [[1, 2, 3]] * 3
     cli(node, "cluster drain 4 --yes")
     assert [set(it) & {4, 5} for it in replicas(node, "t")] == [set(), {5}, {5}]
-    assert result(node, "cluster decommission 4 5 --yes")["brokers"] == [4, 5]
+    assert result(node, "cluster decommission 4 5 4 --yes")["brokers"] == [4, 5]
     until("both are unregistered", lambda: len(result(node, "cluster describe")["brokers"]) == 3)
     assert [sorted(it) for it in replicas(node, "t")] == [[1, 2, 3]] * 3
     assert cli(node, "consume t --until-end").stdout == "a\nb\n"
@@ -93,18 +69,46 @@ def test_a_drain_under_nohup_survives_a_hang_up(new_cluster):
     cluster = new_cluster("cli-nohup", nodes=2, controllers=1)
     node = cluster.node(1)
     create_topics(cluster, "t", assignment=[[2]])
-    cli(node, "produce t", stdin=("x" * 100_000 + "\n") * 120)
-    words = ["nohup", *command(node, "cluster drain 2 --throttle 1 --yes")]
-    with subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as mover:
-        try:
-            until("the move starts", lambda: result(node, "reassign list")["reassignments"])
-            mover.send_signal(signal.SIGHUP)
-            for number in (1, 2):
-                cli(node, f"configs delete --yes --broker {number} leader.replication.throttled.rate follower.replication.throttled.rate")
-            output = mover.communicate(timeout=60)[0]
-        finally:
-            mover.kill()
-    assert (mover.returncode, replicas(node, "t")) == (0, [[1]]), output
+    cli(node, "produce t", stdin=LARGE)
+    with moving(node, "cluster drain 2 --throttle 1 --yes", launcher="nohup") as mover:
+        mover.process.send_signal(signal.SIGHUP)
+        cli(node, "cluster drain 2 --detach --yes")
+        mover.finish()
+    assert replicas(node, "t") == [[1]]
+
+
+@pytest.mark.java
+def test_on_kafka_the_command_moves_the_replicas_itself(new_cluster):
+    cluster = new_cluster("cli-kafka-moves", nodes=2, controllers=1, kind="kafka")
+    node = cluster.node(1)
+    create_topics(cluster, "t", assignment=[[2]])
+    cli(node, "produce t", stdin=LARGE)
+
+    def has_throttles():
+        return "throttled" in cli(node, "configs describe --broker 1").stdout + cli(node, "configs describe --topic t").stdout
+
+    for flag in ["--detach", "--status", "--cancel"]:
+        assert f"Cannot use {flag}: this broker has no balancer" in cli(node, f"cluster balance {flag}", status=1).stderr
+    for stop in [signal.SIGINT, signal.SIGHUP]:
+        with moving(node, "cluster drain 2 --throttle 1 --yes") as mover:
+            assert "Unfinished moves were cancelled" in mover.finish(1, after=stop)
+        assert reassignments(node) == []
+        until("the move is undone", lambda: replicas(node, "t") == [[2]] and not has_throttles())
+
+    with moving(node, "topics alter t -r 2 --throttle 1 --yes", launcher="nohup") as mover:
+        mover.process.send_signal(signal.SIGHUP)
+        for number in (1, 2):
+            cli(node, f"configs delete --yes --broker {number} leader.replication.throttled.rate follower.replication.throttled.rate")
+        mover.finish()
+    assert replicas(node, "t") == [[2, 1]]
+    cli(node, "apply - --yes", stdin="topics: [{name: t, replicationFactor: 1}]")
+    assert replicas(node, "t") == [[2]]
+
+    with moving(node, "cluster decommission 2 --throttle 1 --yes") as mover:
+        mover.finish(-signal.SIGKILL, after=signal.SIGKILL)
+    assert result(node, "cluster decommission 2 --yes")["unregistered"]
+    assert (replicas(node, "t"), cli(node, "consume t --until-end").stdout) == ([[1]], LARGE)
+    until("the throttles of the killed command are removed", lambda: not has_throttles())
 
 
 def test_racks_on_only_some_brokers_are_rejected(ends):

@@ -1,37 +1,24 @@
 """Elections, voters, feature levels, log directories and decommissioning, natively and under Kafka's tool names."""
 import json
+import re
 import shutil
-import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import ShareConsumer
 
-from rig import places
 from rig.admin import create_topics
+from rig.cli import LARGE, cli, moving, result, run
 from rig.cluster import Cluster
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
 
-def run(words, stdin="", status=0):
-    done = subprocess.run(words, executable=places.OTTLA, input=stdin, capture_output=True, text=True, timeout=90, check=False)
-    assert done.returncode == status, done
-    return done.stdout if status == 0 else done.stdout + done.stderr
-
-
-def cli(node, line, **more):
-    return run(["ottla", *line.split(), "-b", node.bootstrap], **more)
-
-
-def result(node, line):
-    return json.loads(cli(node, line + " --json"))
-
-
 def tool(node, line, **more):
     name, *args = line.split()
-    return run([f"kafka-{name}.sh", "--bootstrap-server", node.bootstrap, *args], **more)
+    done = run([f"kafka-{name}.sh", "--bootstrap-server", node.bootstrap, *args], **more)
+    return done.stdout + (done.stderr if done.returncode else "")
 
 
 def plan_file(tmp_path, **entry):
@@ -57,7 +44,7 @@ def test_features(new_broker):
         return next(it["level"] for it in result(node, "cluster features")["features"] if it["name"] == "transaction.version")
 
     assert tool(node, "features disable --feature transaction.version --dry-run") == "transaction.version can be disabled.\n"
-    assert "--yes" in cli(node, "cluster features downgrade transaction.version=1", status=2)
+    assert "--yes" in cli(node, "cluster features downgrade transaction.version=1", status=2).stderr
     assert "Could not upgrade transaction.version to 9." in tool(node, "features upgrade --feature transaction.version=9", status=1)
     assert level() == 2
     assert tool(node, "features downgrade --feature transaction.version=1") == "transaction.version was downgraded to 1.\n"
@@ -65,7 +52,7 @@ def test_features(new_broker):
     assert {"name": "transaction.version", "from": 1, "to": 2} in result(node, "cluster features upgrade --yes")["features"]
     until("the level is raised", lambda: level() == 2)
     assert "SupportedMinVersion: 3.3-IV3" in tool(node, "features describe")
-    assert run(["kafka-features", "version-mapping", "--release-version", "4.0"]).startswith("metadata.version=25 (4.0-IV3)\n")
+    assert run(["kafka-features", "version-mapping", "--release-version", "4.0"]).stdout.startswith("metadata.version=25 (4.0-IV3)\n")
 
 
 def test_log_directories(ends, tmp_path):
@@ -81,7 +68,7 @@ def test_log_directories(ends, tmp_path):
 
     [source] = holders()
     [target] = set(dirs) - {source}
-    assert "LOG_DIR_NOT_FOUND" in cli(node, f"cluster log-dirs move t -p 0 --broker 1 --to {tmp_path}", status=1)
+    assert "LOG_DIR_NOT_FOUND" in cli(node, f"cluster log-dirs move t -p 0 --broker 1 --to {tmp_path}", status=1).stderr
     cli(node, f"cluster log-dirs move t -p 0 --broker 1 --to {target}")
     until("the replica has moved", lambda: holders() == [target])
     plan = plan_file(tmp_path, replicas=[1], log_dirs=[source])
@@ -112,7 +99,7 @@ def test_voters(ends):
     other.properties["controller.quorum.bootstrap.servers"] = ",".join(f"{it.host}:{it.controller_port}" for it in cluster.nodes)
     other.write_config()
     cluster.start()
-    assert "not a voter" in cli(node, "cluster controllers remove 9 --yes", status=1)
+    assert "not a voter" in cli(node, "cluster controllers remove 9 --yes", status=1).stderr
     cli(node, f"cluster controllers remove {number} --yes")
     assert "VoterNotFoundException" in tool(node, remove, status=1)
     cli(node, f"cluster controllers add --config {other.config}")
@@ -127,7 +114,7 @@ def test_voters(ends):
     dead.kill()
     with ThreadPoolExecutor() as pool:
         from_tool = pool.submit(tool, node, remove, status=1)
-        assert "would lack a majority" in cli(node, f"cluster controllers remove {number} --yes", status=1)
+        assert "would lack a majority" in cli(node, f"cluster controllers remove {number} --yes", status=1).stderr
     assert "would lack a majority" in from_tool.result()
     cli(node, f"cluster controllers remove {cluster.number(dead)} --yes")
 
@@ -140,16 +127,16 @@ def test_the_last_replica_is_lost_only_by_an_unclean_election(new_cluster):
         cli(node, f"produce t -p {partition}", stdin="x\n")
     lost.stop()
     until("the partitions are offline", lambda: len(result(node, "cluster elect --unclean --dry-run")["elections"]) == 2)
-    assert "t-0 is offline" in cli(node, "cluster decommission 2 --yes", status=1)
+    assert "t-0 is offline" in cli(node, "cluster decommission 2 --yes", status=1).stderr
     election = "leader-election --election-type UNCLEAN --topic t --partition 0"
     assert "EligibleLeadersNotAvailableException" in tool(node, election, status=1)
     shutil.rmtree(lost.data)
     cluster.start()
-    assert "--yes" in cli(node, "cluster elect --unclean t", status=2)
+    assert "--yes" in cli(node, "cluster elect --unclean t", status=2).stderr
     assert tool(node, election) == "Successfully completed leader election (UNCLEAN) for partitions t-0\n"
     assert result(node, "cluster elect --unclean t -p 1 --yes")["elections"] == [{"topic": "t", "partition": 1, "error": None}]
     cli(node, "produce t -p 1", stdin="y\n")
-    assert "no partition 7" in cli(node, "cluster elect t -p 7", status=1)
+    assert "no partition 7" in cli(node, "cluster elect t -p 7", status=1).stderr
 
 
 @pytest.mark.long
@@ -162,8 +149,8 @@ def test_a_share_group_that_an_unclean_election_leaves_beyond_the_log_is_reporte
     cli(node, "produce t", stdin="a\nb\nc\n")
     with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "g"}) as consumer:
         consumer.subscribe(["t"])
-        until("the group has a member", lambda: len(consumer.poll(0.2)) == 0 and "Stable" in cli(node, "groups list"))
-    until("the group is empty", lambda: "Empty" in cli(node, "groups list"))
+        until("the group has a member", lambda: len(consumer.poll(0.2)) == 0 and "Stable" in cli(node, "groups list").stdout)
+    until("the group is empty", lambda: "Empty" in cli(node, "groups list").stdout)
     cli(node, "groups reset-offsets g --topic t --to-latest --yes")
     lost.stop()
     shutil.rmtree(lost.data)
@@ -174,23 +161,21 @@ def test_a_share_group_that_an_unclean_election_leaves_beyond_the_log_is_reporte
     with ShareConsumer({"bootstrap.servers": node.bootstrap, "group.id": "g"}) as consumer:
         consumer.subscribe(["t"])
         until("the leader warns", lambda: len(consumer.poll(0.2)) == 0 and warning in lost.since_start())
-        assert "ottla groups reset-offsets" in cli(node, "explain group g", status=3)
+        assert "ottla groups reset-offsets" in cli(node, "explain group g", status=3).stdout
 
 
 def test_decommission_resumes_after_a_kill(new_cluster, tmp_path):
-    cluster = new_cluster("cli-decommission", nodes=2, controllers=1)
+    cluster = new_cluster("cli-decommission", nodes=2, controllers=1, properties={"cluster.balance.interval.ms": 200})
     node, leaving = cluster.nodes
     create_topics(cluster, "wide", assignment=[[1, 2]], config={"deletion.grace.ms": "3600000"})
-    assert "wide-0 has more replicas" in cli(node, "cluster decommission 2 --yes", status=1)
+    assert "wide-0 has more replicas" in cli(node, "cluster decommission 2 --yes", status=1).stderr
     cli(node, "topics delete wide --yes")
-    assert "deleted topic wide" in cli(node, "cluster decommission 2 --yes", status=1)
+    assert "deleted topic wide" in cli(node, "cluster decommission 2 --yes", status=1).stderr
     cli(node, "topics purge wide --yes")
-    assert "cordoned" not in cli(node, "configs describe --broker 2")
+    assert "cordoned" not in cli(node, "configs describe --broker 2").stdout
 
-    # At one byte per second, a move of several fetches stays in progress.
-    records = ("x" * 100_000 + "\n") * 120
     create_topics(cluster, "t", assignment=[[2]] * 2)
-    cli(node, "produce t -p 0", stdin=records)
+    cli(node, "produce t -p 0", stdin=LARGE)
     topics = tmp_path / "topics.json"
     topics.write_text('{"version": 1, "topics": [{"topic": "t"}]}')
     proposed = tool(node, f"reassign-partitions --generate --topics-to-move-json-file {topics} --broker-list 1").splitlines()[-1]
@@ -200,18 +185,13 @@ def test_decommission_resumes_after_a_kill(new_cluster, tmp_path):
     assert "t-0: replicas: 1,2. adding: 1. removing: 2." in tool(node, "reassign-partitions --list")
     assert "Successfully cancelled partition reassignment for: t-0" in tool(node, f"reassign-partitions --cancel {plan}")
 
-    log, command = tmp_path / "stderr", [places.OTTLA, "cluster", "decommission", "2", "--yes", "--throttle", "1", "-b", node.bootstrap]
-    with log.open("w") as stderr, subprocess.Popen(command, stderr=stderr) as first:
-        try:
-            until("the moves start", lambda: result(node, "reassign list")["reassignments"])
-            leaving.stop()
-            until("the command names the broker that it waits for", lambda: "Broker 2 is offline, and moves" in log.read_text())
-        finally:
-            first.kill()
+    with moving(node, "cluster decommission 2 --yes --throttle 1") as first:
+        leaving.stop()
+        until("the command names the broker that it waits for", lambda: re.search(r"(waits|stalled): .*offline", first.output()))
     cluster.start()
     assert result(node, "cluster decommission 2 --yes")["unregistered"]
-    assert cli(node, "consume t -p 0 --until-end") == records
-    assert "throttled" not in cli(node, "configs describe --broker 1") + cli(node, "configs describe --topic t")
+    assert cli(node, "consume t -p 0 --until-end").stdout == LARGE
+    assert "throttled" not in cli(node, "configs describe --broker 1").stdout + cli(node, "configs describe --topic t").stdout
     assert not result(node, "cluster decommission 2")["unregistered"]
     leaving.stop()
     assert "Controlled shutdown timed out" not in leaving.since_start()
@@ -229,5 +209,5 @@ def test_decommission_does_not_take_hidden_topics_for_an_empty_broker(new_cluste
     tool(node, "acls --add --allow-principal User:other --operation All --topic *")
     until("the topic is hidden", lambda: not result(node, "topics list")["topics"])
     leaving.stop()
-    assert "needs Describe on all topics" in cli(node, "cluster decommission 2 --yes", status=1)
+    assert "needs Describe on all topics" in cli(node, "cluster decommission 2 --yes", status=1).stderr
     assert [it["id"] for it in result(node, "cluster describe")["brokers"]] == [1, 2]

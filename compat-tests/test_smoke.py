@@ -386,6 +386,14 @@ def test_a_reassignment_moves_the_records(cluster, name):
     assert values(cluster, name) == VALUES
 
 
+def test_the_cluster_raises_a_replication_factor(cluster, name):
+    create_topics(cluster, name, assignment=[[1]])
+    fill(cluster, name, VALUES)
+    Site(cluster).run(f"topics alter {name} --replication-factor 3 --detach --yes")
+    until("the goal is reached", lambda: cluster.in_sync(name, 3) and not Site(cluster).json("cluster balance --status")["goals"])
+    assert values(cluster, name) == VALUES
+
+
 def test_a_mirror_keeps_the_offsets_and_fails_over(broker, topic, cluster):
     events, target = topic(), Site(cluster)
     fill(broker, events, VALUES)

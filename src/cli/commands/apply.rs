@@ -1,11 +1,15 @@
 //! `ottla apply`.
 
+mod replication;
+
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use self::replication::FactorChanges;
+use super::moves::MoveArgs;
 use super::output::Confirmation;
 use super::{CommonArgs, Context, acl_args, json, values};
 use crate::admin::apply::{
@@ -33,7 +37,7 @@ pub(in crate::cli) struct ApplyArgs {
     #[arg(long, value_parser = acl_args::principal)]
     principal: Option<String>,
     #[command(flatten)]
-    confirmation: Confirmation,
+    moves: MoveArgs,
     #[command(flatten)]
     pub(in crate::cli) common: CommonArgs,
 }
@@ -58,14 +62,27 @@ fn locate(sources: &Sources, error: ApplyError) -> AdminError {
     AdminError::Usage(format!("{}: {cause}. Nothing was changed", sources.place(at)))
 }
 
+fn is_risky(change: &Change, factors: &FactorChanges) -> bool {
+    change.needs_confirmation() && !(change.replication_factor().is_some() && factors.are_running())
+}
+
 /// Returns true if the user was asked, and agreed.
-fn confirm(cx: &Context<'_>, confirmation: Confirmation, plan: &Plan) -> Result<bool, AdminError> {
-    let risky: Vec<&Change> = plan.changes.iter().filter(|it| it.needs_confirmation()).collect();
+fn confirm(
+    cx: &Context<'_>,
+    confirmation: Confirmation,
+    plan: &Plan,
+    factors: &FactorChanges,
+) -> Result<bool, AdminError> {
+    let risky: Vec<&Change> = plan.changes.iter().filter(|it| is_risky(it, factors)).collect();
     if risky.is_empty() || confirmation.dry_run || confirmation.yes {
         return Ok(false);
     }
     risky.iter().flat_map(|it| lines(it, true)).for_each(|line| cx.out.note(&line));
-    let noun = if risky.iter().all(|it| it.deletes()) { "deletion" } else { "irreversible change" };
+    let noun = match () {
+        () if risky.iter().any(|it| it.replication_factor().is_some()) => "risky change",
+        () if risky.iter().all(|it| it.deletes()) => "deletion",
+        () => "irreversible change",
+    };
     cx.out.confirm(confirmation, &format!("Apply the file with {}?", counted(risky.len(), noun)))?;
     Ok(true)
 }
@@ -89,7 +106,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
     for (at, warning) in &manifest.warnings {
         cx.out.warn_once(&format!("{}: {warning}", sources.place(*at)));
     }
-    let (mut client, mut plan) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
+    let (mut client, mut plan, mut factors) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
     if let Some(gap) = sources.gap()
         && let Some(change) = plan.changes.iter().find(|it| it.action == "delete")
     {
@@ -103,12 +120,12 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
     plan.warnings.iter().for_each(|warning| cx.out.warn_once(warning));
     plan.notes.iter().for_each(|note| cx.out.note(note));
 
-    if confirm(cx, args.confirmation, &plan)? {
+    if confirm(cx, args.moves.confirmation, &plan, &factors)? {
         // While the question was open, the SASL session may have expired and the cluster may have changed.
         let confirmed = plan.changes;
-        (client, plan) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
+        (client, plan, factors) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
         let is_confirmed = |change: &Change| confirmed.iter().any(|it| change.is_same_as(it));
-        if let Some(change) = plan.changes.iter().find(|it| it.needs_confirmation() && !is_confirmed(it)) {
+        if let Some(change) = plan.changes.iter().find(|it| is_risky(it, &factors) && !is_confirmed(it)) {
             let (kind, name) = change.subject();
             return Err(AdminError::Other(format!(
                 "The {kind} {name} changed while the question was open. Nothing was changed; run the command again"
@@ -116,14 +133,20 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
         }
     }
 
-    let dry_run = args.confirmation.dry_run;
-    let (mut items, mut has_failed) = (Vec::new(), false);
+    let dry_run = args.moves.confirmation.dry_run;
+    let (mut items, mut has_failed, mut factors) = (Vec::new(), false, Some(factors));
     for change in &plan.changes {
         // The order of the changes protects data and access only if none is left out.
         let result: ItemResult = if has_failed {
             Err(KafkaError::new(ErrorCode::OperationNotAttempted, "An earlier change failed"))
         } else if dry_run {
             Ok(())
+        } else if change.replication_factor().is_some() {
+            // The first of these changes carries out all of them.
+            match factors.take() {
+                Some(all) => Box::pin(all.execute(cx.out, &client, &args.moves)).await.map_err(item_error),
+                None => Ok(()),
+            }
         } else {
             change.execute(&client, cx.env).await.map_err(item_error)
         };
@@ -175,7 +198,7 @@ async fn plan_when_ready(
     cx: &Context<'_>,
     args: &ApplyArgs,
     manifest: &Manifest,
-) -> Result<(AdminClient, Plan), ApplyError> {
+) -> Result<(AdminClient, Plan, FactorChanges), ApplyError> {
     let settings = cx.settings()?;
     let wait = Duration::from_millis(args.wait.unwrap_or(0).max(0).unsigned_abs());
     let (started, mut reported) = (Instant::now(), String::new());
@@ -204,7 +227,7 @@ async fn connect_and_plan(
     args: &ApplyArgs,
     settings: &ClientSettings,
     manifest: &Manifest,
-) -> Result<(AdminClient, Plan), ApplyError> {
+) -> Result<(AdminClient, Plan, FactorChanges), ApplyError> {
     let client = AdminClient::connect(cx.env, settings).await?;
     // A plan from stale metadata could find nothing to change, or prune the wrong objects.
     client.require_current_metadata().await?;
@@ -216,7 +239,8 @@ async fn connect_and_plan(
         prune: args.prune,
     };
     let plan = planner.plan(manifest).await?;
-    Ok((client, plan))
+    let factors = Box::pin(FactorChanges::new(cx.out, &client, &plan, &args.moves)).await?;
+    Ok((client, plan, factors))
 }
 
 fn lines(change: &Change, dry_run: bool) -> Vec<String> {

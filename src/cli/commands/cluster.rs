@@ -1,5 +1,6 @@
 //! `ottla cluster`.
 
+mod balance;
 mod controllers;
 mod decommission;
 mod elect;
@@ -9,9 +10,9 @@ mod log_dirs;
 use std::process::ExitCode;
 
 use super::interrupt::interrupted;
-use super::moves::{MoveArgs, rearrange};
+use super::moves::MoveArgs;
 use super::output::Output;
-use super::{CommonArgs, Context, json};
+use super::{CommonArgs, Context, goals, json};
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::partition_states::partition_states;
@@ -40,8 +41,8 @@ enum Action {
         #[arg(long)]
         probe: bool,
     },
-    /// Spread each topic's replicas and leaders evenly over the brokers and racks
-    Balance(MoveArgs),
+    /// Spread each topic's replicas and leaders evenly over the brokers and racks, or show or cancel the cluster's goals
+    Balance(balance::BalanceArgs),
     /// Move all replicas off brokers, which may be offline
     Drain {
         /// The ids of the brokers
@@ -50,7 +51,7 @@ enum Action {
         #[command(flatten)]
         args: MoveArgs,
     },
-    /// Cordon, drain and unregister brokers; run it again after an interruption
+    /// Cordon, drain and unregister brokers, which may be offline
     Decommission(decommission::DecommissionArgs),
     /// Elect the preferred leaders, or with --unclean any leader for offline partitions
     Elect(elect::ElectArgs),
@@ -68,9 +69,9 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ClusterAr
         match &args.action {
             Action::Describe => describe(context.out, &client).await,
             Action::Health { probe } => check_health(context, &client, *probe).await,
-            Action::Balance(args) => rearrange(context, &client, PlanGoal::Balance, args).await,
+            Action::Balance(args) => balance::run(context, &client, args).await,
             Action::Drain { brokers, args } => {
-                rearrange(context, &client, PlanGoal::Drain(brokers), args).await
+                goals::rearrange(context, &client, PlanGoal::Drain(&goals::distinct(brokers)), args).await
             }
             Action::Decommission(args) => decommission::run(context.out, &client, args).await,
             Action::Elect(args) => elect::run(context.out, &client, args).await,

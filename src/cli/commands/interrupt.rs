@@ -1,24 +1,49 @@
 //! Lets a command clean up before a signal ends it.
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::admin::AdminError;
 
-/// Installs handlers for SIGINT, SIGTERM and SIGHUP at once. The future completes when one of them arrives.
-/// A command that was started with `nohup` keeps ignoring SIGHUP.
-pub(super) fn interrupted() -> Result<impl Future<Output = ()>, AdminError> {
-    let listen =
-        |kind| signal(kind).map_err(|error| AdminError::Other(format!("Cannot handle signals: {error}")));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    let hangup = (!is_ignored(SignalKind::hangup())).then(|| listen(SignalKind::hangup())).transpose()?;
-    Ok(async move {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// SIGINT, which a person sends with Ctrl-C.
+    Interrupt,
+    /// SIGTERM or SIGHUP.
+    Termination,
+}
+
+pub(super) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+    hangup: Option<Signal>,
+}
+
+impl Signals {
+    /// Installs handlers for SIGINT, SIGTERM and SIGHUP. A command that was started with `nohup` keeps ignoring SIGHUP.
+    pub(super) fn install() -> Result<Signals, AdminError> {
+        let listen =
+            |kind| signal(kind).map_err(|error| AdminError::Other(format!("Cannot handle signals: {error}")));
+        Ok(Signals {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hangup: (!is_ignored(SignalKind::hangup())).then(|| listen(SignalKind::hangup())).transpose()?,
+        })
+    }
+
+    pub(super) async fn next(&mut self) -> Stop {
         tokio::select! {
             biased;
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            Some(()) = async move { hangup?.recv().await } => {}
+            _ = self.interrupt.recv() => Stop::Interrupt,
+            _ = self.terminate.recv() => Stop::Termination,
+            Some(()) = async { self.hangup.as_mut()?.recv().await } => Stop::Termination,
         }
-    })
+    }
+}
+
+/// Installs the handlers at once. The future completes when one of the signals arrives.
+pub(super) fn interrupted() -> Result<impl Future<Output = ()>, AdminError> {
+    let mut signals = Signals::install()?;
+    Ok(async move { _ = signals.next().await })
 }
 
 fn is_ignored(kind: SignalKind) -> bool {

@@ -10,6 +10,8 @@ use serde_json::Value;
 use crate::admin::explain::FindingJson;
 use crate::admin::items::TopicPartitions;
 use crate::admin::quotas::QuotaEntity;
+use crate::admin::reassignment;
+use crate::schema::balance::Objective;
 use crate::types::{Ms, NodeId};
 
 /// The output of most commands: one named list of items.
@@ -450,11 +452,33 @@ pub(crate) struct Move<'a> {
     pub(crate) error: Option<ErrorInfo>,
 }
 
+impl<'a> From<&'a reassignment::Move> for Move<'a> {
+    fn from(it: &'a reassignment::Move) -> Move<'a> {
+        Move {
+            topic: &it.partition.topic,
+            partition: it.partition.partition,
+            from: &it.from,
+            to: &it.to,
+            error: None,
+        }
+    }
+}
+
+/// `cluster balance --cancel`.
+#[derive(Serialize)]
+pub(crate) struct CancelledGoals<'a> {
+    pub(crate) dry_run: bool,
+    pub(crate) cancelled: &'a [Objective],
+}
+
 /// The commands that move replicas.
 #[derive(Serialize)]
 pub(crate) struct Moves<'a> {
     pub(crate) dry_run: bool,
+    /// True if the command did not wait, so `moves` are only planned.
+    pub(crate) detached: bool,
     pub(crate) moves: Vec<Move<'a>>,
+    pub(crate) log_dir_moves: Vec<LogDirMove<'a>>,
     pub(crate) bytes: u64,
     pub(crate) leaders_elected: usize,
 }
@@ -465,6 +489,7 @@ pub(crate) struct Decommission<'a> {
     pub(crate) broker: NodeId,
     pub(crate) brokers: &'a [NodeId],
     pub(crate) dry_run: bool,
+    pub(crate) detached: bool,
     pub(crate) moves: Vec<Move<'a>>,
     pub(crate) unregistered: bool,
 }

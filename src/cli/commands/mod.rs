@@ -12,6 +12,7 @@ mod conversion;
 pub(super) mod explain;
 pub(super) mod export;
 pub(super) mod feature_levels;
+mod goals;
 pub(super) mod groups;
 mod interrupt;
 mod json;

@@ -1,4 +1,6 @@
-//! Shows, confirms and carries out replica moves, for `cluster balance`, `drain`, `decommission`, `topics alter` and `reassign start`.
+//! Shows, confirms and carries out replica moves from the command's own process.
+//!
+//! `reassign start` always works this way. The other commands do only if the cluster accepts no [goals](super::goals).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,16 +23,31 @@ use crate::telemetry::text::{counted, id_list};
 use crate::types::{CollectBTree, ErrorCode, NodeId, TopicPartition};
 
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+const DEFAULT_THROTTLE: u64 = 50 << 20;
 /// A name that only an ACL for all topics is expected to match.
 const PROBE_TOPIC: &str = ".ottla-decommission";
 
 #[derive(clap::Args)]
 pub(super) struct MoveArgs {
-    /// The copy rate of each broker in bytes per second; 0 means unlimited
-    #[arg(long, default_value = "50M", value_name = "RATE", value_parser = parse_rate)]
-    pub(super) throttle: u64,
+    /// The most bytes per second that a broker copies; 0 means no cap [default: no cap, or 50M if the cluster has no balancer]
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    pub(super) throttle: Option<u64>,
+    /// Return once the cluster has the goal, without waiting for the moves
+    #[arg(long)]
+    pub(super) detach: bool,
     #[command(flatten)]
     pub(super) confirmation: Confirmation,
+}
+
+impl MoveArgs {
+    pub(super) fn detach_flag(&self) -> Option<&'static str> {
+        self.detach.then_some("--detach")
+    }
+
+    pub(super) fn options(&self, elects_all: bool) -> MoveOptions {
+        let throttle = self.throttle.unwrap_or(DEFAULT_THROTTLE);
+        MoveOptions { confirmation: self.confirmation, throttle, waits: true, elects_all }
+    }
 }
 
 pub(super) struct MoveOptions {
@@ -135,26 +152,20 @@ pub(in crate::cli) async fn validated(
     Ok(moves)
 }
 
-/// Plans the moves that reach `goal`, and executes them.
-pub(super) async fn rearrange(
-    context: &Context<'_>,
+/// The moves that reach `goal`, and the bytes that they copy.
+pub(super) async fn plan(
+    out: &Output,
     client: &AdminClient,
     goal: PlanGoal<'_>,
-    args: &MoveArgs,
-) -> Result<(), AdminError> {
+) -> Result<(Vec<Move>, u64), AdminError> {
     if let Some(partition) = reassignment::list(client).await?.keys().next() {
         return Err(in_progress(partition));
     }
     let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
-    let storage = storage(context.out, client, &nodes, goal.drained()).await;
+    let storage = storage(out, client, &nodes, goal.drained()).await;
     let moves = reassignment::plan(&nodes, &partition_states(client).await?, &storage, goal)?;
-    let options = MoveOptions {
-        confirmation: args.confirmation,
-        throttle: args.throttle,
-        waits: true,
-        elects_all: matches!(goal, PlanGoal::Balance),
-    };
-    execute(context, client, &moves, storage.bytes_to_copy(&moves), options).await
+    let bytes = storage.bytes_to_copy(&moves);
+    Ok((moves, bytes))
 }
 
 pub(super) async fn execute(
@@ -180,17 +191,16 @@ pub(super) async fn execute(
             errors.entry(it.partition.clone()).or_insert(deleted);
         }
     }
-    let items = moves.iter().map(|it| {
-        let error = out.item_error(errors.get(&it.partition));
-        json::Move {
-            topic: &it.partition.topic,
-            partition: it.partition.partition,
-            from: &it.from,
-            to: &it.to,
-            error,
-        }
-    });
-    let json = json::Moves { dry_run, moves: items.collect(), bytes, leaders_elected: elected };
+    let items =
+        moves.iter().map(|it| json::Move { error: out.item_error(errors.get(&it.partition)), ..it.into() });
+    let json = json::Moves {
+        dry_run,
+        detached: !options.waits && !dry_run,
+        moves: items.collect(),
+        log_dir_moves: Vec::new(),
+        bytes,
+        leaders_elected: elected,
+    };
     out.result(&json, |out| {
         errors.iter().for_each(|(partition, error)| out.note(&format!("{partition}: {error}")));
         let (moved, leaders) =

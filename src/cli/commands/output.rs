@@ -130,11 +130,12 @@ impl Output {
     }
 
     pub(in crate::cli) fn progress(&self, label: &str, total: u64) -> Progress {
-        let style = ProgressStyle::with_template("{msg} [{bar:30}] {percent}% ({eta} left)");
-        let bar = ProgressBar::new(total).with_message(escaped(label).into_owned());
-        let bar = bar
-            .with_style(style.map_or_else(|_| ProgressStyle::default_bar(), |it| it.progress_chars("=> ")));
-        Progress { bar, printed: Cell::new(Instant::now()) }
+        Progress::new("{prefix} [{bar:30}] {percent}% ({eta} left)", label, total)
+    }
+
+    /// Progress whose estimate comes from [`Progress::set_detail`].
+    pub(in crate::cli) fn detailed_progress(&self, label: &str) -> Progress {
+        Progress::new("{prefix} [{bar:20}] {percent}%{wide_msg}", label, 1)
     }
 
     /// Reports the error of a command, and returns its exit status.
@@ -170,15 +171,30 @@ pub(in crate::cli) struct Progress {
 }
 
 impl Progress {
+    fn new(template: &str, label: &str, total: u64) -> Progress {
+        let style = ProgressStyle::with_template(template);
+        let bar = ProgressBar::new(total).with_prefix(escaped(label).into_owned());
+        let bar = bar
+            .with_style(style.map_or_else(|_| ProgressStyle::default_bar(), |it| it.progress_chars("=> ")));
+        Progress { bar, printed: Cell::new(Instant::now()) }
+    }
+
+    pub(in crate::cli) fn set_detail(&self, text: &str) {
+        self.bar.set_message(format!(" ({})", escaped(text)));
+    }
+
+    /// Hides the bar while `print` runs.
+    pub(in crate::cli) fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
+    }
+
     pub(in crate::cli) fn set(&self, done: u64, total: u64) {
         self.bar.set_length(total);
         self.bar.set_position(done);
         if self.bar.is_hidden() && self.printed.get().elapsed() >= PROGRESS_LINE_INTERVAL {
             self.printed.set(Instant::now());
-            write_line(
-                io::stderr(),
-                &format!("{}: {}%", self.bar.message(), done.saturating_mul(100) / total.max(1)),
-            );
+            let percent = done.saturating_mul(100) / total.max(1);
+            write_line(io::stderr(), &format!("{}: {percent}%{}", self.bar.prefix(), self.bar.message()));
         }
     }
 }

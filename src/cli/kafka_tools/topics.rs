@@ -211,7 +211,10 @@ async fn describe(
                 &name,
                 &format!("TopicId: {}", topic.id),
                 &format!("PartitionCount: {}", topic.partitions.len()),
-                &format!("ReplicationFactor: {}", topic.partitions.first().map_or(0, replication_factor)),
+                &format!(
+                    "ReplicationFactor: {}",
+                    topic.partitions.iter().map(replication_factor).min().unwrap_or(0)
+                ),
                 &format!("Configs: {}", overrides.join(",")),
             ]);
         }

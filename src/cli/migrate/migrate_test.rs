@@ -362,6 +362,26 @@ async fn mirroring_blocks_the_way_back_until_a_snapshot_has_no_state() {
 }
 
 #[tokio::test]
+async fn goals_and_settings_of_the_balancer_are_reported() {
+    let node = StoppedNode::new();
+    let goal = r#"{"objective":{"kind":"drain","broker":2},"stated_at":5}"#;
+    node.add_metadata(&[
+        config(103, "goal/broker/2", "json", goal),
+        config(TOPIC, "alpha", "balance.enable", "false"),
+        config(BROKER, "", "cluster.balance.mode", "on"),
+    ]);
+    let report = node.check(KAFKA_4_3, &[]).await;
+    assert_findings(&report.blockers, &[]);
+    let expected = [
+        ("DURABILITY", "fsync"),
+        ("BALANCING", "drain broker 2"),
+        ("NO_EFFECT", "cluster.balance.mode"),
+        ("OTTLA_TOPIC_CONFIG", "alpha"),
+    ];
+    assert_findings(&report.warnings, &expected);
+}
+
+#[tokio::test]
 async fn a_broker_that_does_not_know_the_voters_cannot_go_back() {
     let broker = [
         ("process.roles", "broker"),

@@ -21,10 +21,11 @@ use crate::storage::DirSurvey;
 use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 14] = [
+const OTTLA_PREFIXES: [&str; 15] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
+    "cluster.balance.",
     "connection.authentication.timeout.ms",
     "http.",
     "log.journal.",
@@ -38,8 +39,16 @@ const OTTLA_PREFIXES: [&str; 14] = [
     "topic.deletion.",
 ];
 /// The topic settings that only ottla has.
-const OTTLA_TOPIC_KEYS: [&str; 6] =
-    ["acks.all.durability", "deletion.grace.ms", "deletion.protection.enable", CONTEXT, MODE, PAYLOAD];
+const OTTLA_TOPIC_KEYS: [&str; 8] = [
+    "acks.all.durability",
+    "balance.enable",
+    "balance.leader.rack",
+    "deletion.grace.ms",
+    "deletion.protection.enable",
+    CONTEXT,
+    MODE,
+    PAYLOAD,
+];
 /// Features that Kafka supports at level 1 before a new cluster has them, and the `metadata.version` of the first such release.
 const OPT_IN_FEATURES: [(&str, i16); 3] =
     [(KRAFT_VERSION, 21), ("eligible.leader.replicas.version", 23), ("share.version", 27)];
@@ -120,6 +129,7 @@ pub(super) fn check_metadata(
     }
     check_deleted_topics(stored, report);
     check_mirroring(stored, report);
+    check_balancing(stored, report);
     if stored.is_changing_voters {
         let next_step =
             "Start the controllers with ottla, which completes it, and shut them down gracefully.";
@@ -169,6 +179,18 @@ fn check_mirroring(stored: &StoredMetadata, report: &mut Report) {
     }
 }
 
+fn check_balancing(stored: &StoredMetadata, report: &mut Report) {
+    let running = stored.image.balance_goals().filter(|goal| goal.cancelled.is_none());
+    let goals: Vec<String> = running.map(|goal| goal.objective.to_string()).collect();
+    if !goals.is_empty() {
+        let message = format!(
+            "Kafka finishes the started moves without a throttle, and does not pursue these goals: {}. Wait for them, or run ottla cluster balance --cancel.",
+            some_names(&goals)
+        );
+        report.warn("BALANCING", message);
+    }
+}
+
 fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
     let names: Vec<String> = stored.image.deleted_topics().map(|topic| topic.name.to_string()).collect();
     if !names.is_empty() {
@@ -191,7 +213,10 @@ fn check_deleted_topics(stored: &StoredMetadata, report: &mut Report) {
     let defaults =
         stored.image.configs().iter().filter(|(resource, _)| resource.kind == ResourceType::Broker);
     let keys: BTreeSet<_> = defaults.flat_map(|(_, values)| values.keys()).collect_btree();
-    for key in keys.into_iter().filter(|key| key.starts_with("topic.deletion.")) {
+    for key in keys
+        .into_iter()
+        .filter(|key| key.starts_with("topic.deletion.") || key.starts_with("cluster.balance."))
+    {
         report.warn("NO_EFFECT", format!("The dynamic configuration {key} has no effect in Kafka."));
     }
 }

@@ -1,7 +1,8 @@
 //! `ottla cluster decommission`: cordons, drains and unregisters brokers.
 //!
-//! The command keeps no state. Each step follows from the metadata, so a second run continues an interrupted one. Replicas leave a
-//! broker only through reassignments, which complete once their replacements are in the ISR.
+//! The cluster does this itself if it accepts goals. Otherwise the command does, and keeps no state: each step follows from the metadata,
+//! so a second run continues an interrupted one. Replicas leave a broker only through reassignments, which complete once their
+//! replacements are in the ISR.
 
 use crate::admin::cluster::{self, ClusterNode, EndpointType, QuorumRole};
 use crate::admin::items::has_code;
@@ -9,10 +10,11 @@ use crate::admin::partition_states::partition_states;
 use crate::admin::reassignment::{self, Move, PlanGoal};
 use crate::admin::throttles::{self, Throttles};
 use crate::admin::{AdminClient, AdminError, KafkaError, deleted_topics, log_dirs};
+use crate::cli::commands::goals::{self, GoalPlan};
 use crate::cli::commands::json;
-use crate::cli::commands::moves::{self, MoveArgs, MoveOptions};
+use crate::cli::commands::moves::{self, MoveArgs};
 use crate::cli::commands::output::Output;
-use crate::telemetry::text::id_list;
+use crate::schema::balance::{BalanceStatus, Objective};
 use crate::types::{ErrorCode, NodeId, TopicPartition};
 
 /// Topics that are created before the cordon takes effect need another round of moves.
@@ -31,12 +33,16 @@ pub(super) struct DecommissionArgs {
 }
 
 impl DecommissionArgs {
-    /// "broker 4" or "brokers [4,5]".
     fn names(&self) -> String {
-        match &self.brokers[..] {
-            [only] => format!("broker {only}"),
-            several => format!("brokers {}", id_list(several)),
-        }
+        goals::named("broker", &goals::distinct(&self.brokers))
+    }
+
+    fn confirm(&self, out: &Output, summary: &str) -> Result<(), AdminError> {
+        let names = self.names();
+        out.confirm(
+            self.moves.confirmation,
+            &format!("Cordon {names}, reassign {summary}, and unregister {names}?"),
+        )
     }
 }
 
@@ -55,63 +61,108 @@ pub(super) async fn run(
     client: &AdminClient,
     args: &DecommissionArgs,
 ) -> Result<(), AdminError> {
-    let (names, dry_run) = (args.names(), args.moves.confirmation.dry_run);
-    moves::check_topic_access(client, &format!("Finding the replicas of {names}")).await?;
-    let Plan { registered, moves: mut moved, bytes_to_copy, .. } = plan(out, client, &args.brokers).await?;
+    let (brokers, dry_run) = (goals::distinct(&args.brokers), args.moves.confirmation.dry_run);
+    moves::check_topic_access(client, &format!("Finding the replicas of {}", args.names())).await?;
+    let status = goals::balancer(out, client, args.moves.detach_flag()).await?;
+    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+    let known = reassignment::known_brokers(&nodes, &partition_states(client).await?);
+    let leaving: Vec<NodeId> = brokers.iter().copied().filter(|id| known.contains(id)).collect();
+    let moved = match &status {
+        _ if leaving.is_empty() => Vec::new(),
+        Some(status) => run_in_cluster(out, client, args, status, &leaving).await?,
+        None => run_in_command(out, client, args, &leaving).await?,
+    };
+    if !leaving.is_empty() && !dry_run {
+        note_voters(out, client, &leaving).await;
+    }
+    let detached = args.moves.detach && !dry_run && !leaving.is_empty();
+    let json = json::Decommission {
+        broker: brokers[0],
+        brokers: &brokers,
+        dry_run,
+        detached,
+        moves: moved.iter().map(json::Move::from).collect(),
+        unregistered: nodes.iter().any(|node| brokers.contains(&node.id)) && !dry_run && !detached,
+    };
+    out.result(&json, |out| {
+        for broker in &brokers {
+            out.line(&match () {
+                () if !leaving.contains(broker) => {
+                    format!("Broker {broker} is not registered and has no replicas.")
+                }
+                () if dry_run => {
+                    format!("Dry run: broker {broker} would be cordoned, drained and unregistered.")
+                }
+                () if detached => {
+                    format!("The cluster is decommissioning broker {broker}. {}.", goals::FOLLOW_HINT)
+                }
+                () => format!("Broker {broker} has no replicas and is unregistered."),
+            });
+        }
+    });
+    Ok(())
+}
+
+async fn run_in_cluster(
+    out: &Output,
+    client: &AdminClient,
+    args: &DecommissionArgs,
+    status: &BalanceStatus,
+    leaving: &[NodeId],
+) -> Result<Vec<Move>, AdminError> {
+    let ignores_deleted_topics = args.ignore_deleted_topics;
+    let objectives = leaving.iter().map(|&broker| Objective::Decommission { broker, ignores_deleted_topics });
+    let plan = GoalPlan::new(out, client, status, objectives.collect(), args.moves.throttle).await?;
+    // A running goal waits for the deleted topics itself.
+    if !plan.is_running {
+        check_deleted_topics(out, client, args).await?;
+    }
+    let summary = plan.show(out);
+    if !plan.is_running {
+        args.confirm(out, &summary)?;
+    }
+    if args.moves.confirmation.dry_run {
+        return Ok(plan.into_expected().moves);
+    }
+    for &broker in leaving {
+        out.note(&format!(
+            "To use broker {broker} again, lift its cordon with `{}`",
+            moves::uncordon_command(broker)
+        ));
+    }
+    Ok(plan.pursue(out, client, args.moves.detach).await?.moves)
+}
+
+async fn run_in_command(
+    out: &Output,
+    client: &AdminClient,
+    args: &DecommissionArgs,
+    leaving: &[NodeId],
+) -> Result<Vec<Move>, AdminError> {
+    let Plan { registered, moves: planned, bytes_to_copy, .. } = plan(out, client, leaving).await?;
     for broker in registered.iter().filter(|node| node.is_fenced).map(|node| node.id) {
         out.warn_once(&format!(
             "Broker {broker} is offline, so its replicas of topics that an ACL hides from this user cannot be found"
         ));
     }
-    let mut leaving = args.brokers.clone();
-    leaving.retain(|id| {
-        registered.iter().any(|node| node.id == *id) || moved.iter().any(|it| it.from.contains(id))
-    });
-    if !leaving.is_empty() {
-        check_deleted_topics(out, client, args).await?;
-        let summary = moves::show_plan(out, &moved, bytes_to_copy);
-        out.confirm(
-            args.moves.confirmation,
-            &format!("Cordon {names}, reassign {summary}, and unregister {names}?"),
-        )?;
+    check_deleted_topics(out, client, args).await?;
+    args.confirm(out, &moves::show_plan(out, &planned, bytes_to_copy))?;
+    if args.moves.confirmation.dry_run {
+        return Ok(planned);
     }
-    if !leaving.is_empty() && !dry_run {
-        for node in registered.iter().filter(|node| !node.is_fenced) {
-            cordon(out, client, node.id).await?;
-        }
-        moved = drain(out, client, args).await?;
-        check_deleted_topics(out, client, args).await?;
-        for &broker in &leaving {
-            unregister(client, broker).await?;
-        }
-        note_next_steps(out, client, &leaving).await;
+    for node in registered.iter().filter(|node| !node.is_fenced) {
+        cordon(out, client, node.id).await?;
     }
-    let items = moved.iter().map(|it| json::Move {
-        topic: &it.partition.topic,
-        partition: it.partition.partition,
-        from: &it.from,
-        to: &it.to,
-        error: None,
-    });
-    let json = json::Decommission {
-        broker: args.brokers[0],
-        brokers: &args.brokers,
-        dry_run,
-        moves: items.collect(),
-        unregistered: !registered.is_empty() && !dry_run,
-    };
-    out.result(&json, |out| {
-        for broker in &args.brokers {
-            out.line(&match (leaving.contains(broker), dry_run) {
-                (false, _) => format!("Broker {broker} is not registered and has no replicas."),
-                (true, true) => {
-                    format!("Dry run: broker {broker} would be cordoned, drained and unregistered.")
-                }
-                (true, false) => format!("Broker {broker} has no replicas and is unregistered."),
-            });
-        }
-    });
-    Ok(())
+    let moved = drain(out, client, args).await?;
+    check_deleted_topics(out, client, args).await?;
+    for &broker in leaving {
+        unregister(client, broker).await?;
+    }
+    // The brokers are unregistered by now, so a failed check only omits its advice.
+    if let Ok(Some(id)) = throttles::throttled_broker(client).await {
+        out.note(&format!("Broker {id} has a replication throttle. If a killed run left it, run `ottla reassign cancel --remove-throttles`"));
+    }
+    Ok(moved)
 }
 
 async fn plan(out: &Output, client: &AdminClient, brokers: &[NodeId]) -> Result<Plan, AdminError> {
@@ -189,13 +240,7 @@ async fn cordon(out: &Output, client: &AdminClient, broker: NodeId) -> Result<()
 
 /// Returns the completed moves, once the brokers have no replicas.
 async fn drain(out: &Output, client: &AdminClient, args: &DecommissionArgs) -> Result<Vec<Move>, AdminError> {
-    let names = args.names();
-    let options = MoveOptions {
-        confirmation: args.moves.confirmation,
-        throttle: args.moves.throttle,
-        waits: true,
-        elects_all: false,
-    };
+    let (names, options) = (args.names(), args.moves.options(false));
     let mut moved = Vec::new();
     for _ in 0..ROUNDS_MAX {
         let round = plan(out, client, &args.brokers).await?;
@@ -246,11 +291,8 @@ async fn unregister(client: &AdminClient, broker: NodeId) -> Result<(), AdminErr
     )))
 }
 
-/// The brokers are unregistered by now, so a failed check only omits its advice.
-async fn note_next_steps(out: &Output, client: &AdminClient, brokers: &[NodeId]) {
-    if let Ok(Some(id)) = throttles::throttled_broker(client).await {
-        out.note(&format!("Broker {id} has a replication throttle. If a killed run left it, run `ottla reassign cancel --remove-throttles`"));
-    }
+/// A failed check only omits its advice.
+async fn note_voters(out: &Output, client: &AdminClient, brokers: &[NodeId]) {
     let quorum = cluster::quorum(client).await;
     let voters =
         quorum.iter().flat_map(|quorum| &quorum.replicas).filter(|it| it.role != QuorumRole::Observer);

@@ -9,7 +9,7 @@ use crate::admin::topics::{self, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::cli::commands::moves::{self, MoveArgs};
 use crate::cli::commands::values::{self, ReplicaAssignment};
-use crate::cli::commands::{Context, json};
+use crate::cli::commands::{Context, goals, json};
 use crate::types::CollectBTree;
 
 #[derive(clap::Args)]
@@ -19,7 +19,7 @@ pub(super) struct AlterArgs {
     #[arg(required_unless_present = "all")]
     topic: Option<String>,
     /// The new total number of partitions. Keys then map to other partitions, and this cannot be undone
-    #[arg(short, long, group = "change", value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..), conflicts_with = "throttle")]
+    #[arg(short, long, group = "change", value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..), conflicts_with_all = ["throttle", "detach"])]
     partitions: Option<i32>,
     /// The brokers of each new partition, as in 1:2,2:3
     #[arg(long, value_name = "LIST", value_parser = values::replica_assignment, conflicts_with = "replication_factor")]
@@ -44,7 +44,7 @@ pub(super) async fn run(cx: &Context<'_>, client: &AdminClient, args: &AlterArgs
             let selected = selected(client, topic.as_ref()).await?;
             warn_of_minimum_isr(cx, client, &selected, factor.into()).await?;
             let names: BTreeSet<String> = selected.into_iter().map(|it| it.name).collect_btree();
-            moves::rearrange(cx, client, PlanGoal::ReplicationFactor(&names, factor.into()), &args.moves)
+            goals::rearrange(cx, client, PlanGoal::ReplicationFactor(&names, factor.into()), &args.moves)
                 .await
         }
         _ => unreachable!("the parser requires a change, and a topic for --partitions"),

@@ -51,6 +51,7 @@ impl Difference {
 pub(super) enum Request {
     CreateTopic(String, NewTopic),
     AddPartitions(String, i32),
+    SetReplicationFactor(String, usize),
     /// The settings are the change's differences.
     AlterTopic(String),
     DeleteTopic {
@@ -78,6 +79,7 @@ impl Change {
         match &self.request {
             Request::CreateTopic(name, _)
             | Request::AddPartitions(name, _)
+            | Request::SetReplicationFactor(name, _)
             | Request::AlterTopic(name)
             | Request::DeleteTopic { name, .. } => ("topic", name.clone()),
             Request::SetCredential { user, mechanism, .. }
@@ -93,6 +95,12 @@ impl Change {
                 ("quota", parts.collect::<Vec<_>>().join(","))
             }
         }
+    }
+
+    /// The topic and its new replication factor, if this is such a change. The caller validates it and moves the replicas.
+    pub fn replication_factor(&self) -> Option<(&str, usize)> {
+        let Request::SetReplicationFactor(topic, factor) = &self.request else { return None };
+        Some((topic, *factor))
     }
 
     pub fn needs_confirmation(&self) -> bool {
@@ -152,6 +160,7 @@ impl Change {
             Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,
             // The remaining requests have no validate-only form.
             _ if validate_only => Ok(()),
+            Request::SetReplicationFactor(..) => unreachable!("the caller moves the replicas"),
             Request::DeleteTopic { name, .. } => topics::delete(client, name).await,
             Request::SetCredential { user, mechanism, iterations, password } => {
                 users::set(client, env, user, *mechanism, *iterations, password).await

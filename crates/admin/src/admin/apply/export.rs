@@ -7,12 +7,12 @@ use serde_json::{Map, Value, json};
 
 use super::fields::{EXACT, is_plain_name};
 use super::manifest::{ENTITY_KEYS, RESOURCE_KEYS, is_principal};
-use super::prune;
+use super::{prune, replication};
 use crate::admin::acls::{self, Acl, supported_operations};
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::has_code;
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
-use crate::admin::{AdminClient, AdminError, KafkaError, doubts, topics, users};
+use crate::admin::{AdminClient, AdminError, KafkaError, doubts, users};
 use crate::security::acl::HostRange;
 use crate::types::ErrorCode;
 
@@ -99,8 +99,7 @@ impl Export {
         client: &AdminClient,
         includes_internal: bool,
     ) -> Result<Vec<Value>, AdminError> {
-        let moving = topics::moving_replicas(client).await?;
-        let mut all = topics::describe(client, None).await?;
+        let (mut all, moving) = replication::describe(client, None).await?;
         all.retain(|it| !it.is_internal);
         let count = all.len();
         all.retain(|it| includes_internal || !prune::is_internal(it));

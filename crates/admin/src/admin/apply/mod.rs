@@ -2,7 +2,7 @@
 //!
 //! `sources` finds the files, `document` parses their text, and `manifest` and `strimzi` read the desired state from it. `plan` compares
 //! that with the cluster and validates the resulting changes; `scope`, `prune` and `lockout` limit what it deletes. Only
-//! [`Change::execute`] alters the cluster.
+//! [`Change::execute`] alters the cluster. A [replication factor](Change::replication_factor) is left to the caller, because it can take hours.
 
 mod change;
 mod document;
@@ -13,6 +13,7 @@ mod lockout;
 mod manifest;
 mod plan;
 mod prune;
+mod replication;
 mod scope;
 mod sources;
 mod strimzi;

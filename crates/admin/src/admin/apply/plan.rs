@@ -1,12 +1,12 @@
 //! Compares a manifest with the cluster, and returns the validated changes in the order in which to carry them out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::change::{Request, acl_name};
 use super::lockout::{self, Caller};
 use super::manifest::{Section, TopicSpec, UserSpec};
 use super::scope::{NameKind, Scope};
-use super::{ApplyError, Change, Difference, Manifest, Position, prune};
+use super::{ApplyError, Change, Difference, Manifest, Position, prune, replication};
 use crate::admin::acls::{self, Acl};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::data_loss::LossCheck;
@@ -80,9 +80,14 @@ impl Planner<'_> {
             self.acls(&mut plan, wanted, scope, login.as_deref()).await?;
         }
         // A failure must come before any deletion if it can. After its own password has changed, the client cannot reconnect.
+        // Replicas take long to copy, so only what depends on them waits.
+        let resized = plan.changes.iter().filter_map(|it| Some(it.replication_factor()?.0.to_owned()));
+        let resized: BTreeSet<String> = resized.collect_btree();
         plan.changes.sort_by_key(|change| match &change.request {
-            Request::SetCredential { user, .. } if Some(user) == login.as_ref() => 2,
-            _ => u8::from(change.is_destructive()),
+            Request::SetCredential { user, .. } if Some(user) == login.as_ref() => 3,
+            Request::SetReplicationFactor(..) => 1,
+            Request::AlterTopic(name) if resized.contains(name) && raises_min_isr(change) => 2,
+            _ => 2 * u8::from(change.is_destructive()),
         });
         for change in &plan.changes {
             change.validate(self.client, self.env).await?;
@@ -107,7 +112,7 @@ impl Planner<'_> {
             let (at, spec) = &wanted[&topic.name];
             let entries =
                 entries.map_err(|error| ApplyError { at: Some(*at), cause: AdminError::Kafka(error) })?;
-            self.partitions(plan, topic, spec, &entries).await?;
+            Self::partitions(plan, topic, spec, &entries)?;
             // The value of a secret is unknown, so an export lacks it and pruning must not remove it.
             let overrides = entries.iter().filter(|it| it.is_override && !it.is_sensitive);
             let current: BTreeMap<String, String> =
@@ -128,6 +133,7 @@ impl Planner<'_> {
                 plan.add("update", Some(*at), Request::AlterTopic(topic.name.clone()), changed);
             }
         }
+        replication::plan_changes(self.client, plan, &listed, wanted).await?;
         for (name, (at, spec)) in wanted.iter().filter(|(name, _)| names.binary_search(*name).is_err()) {
             let new = NewTopic {
                 partitions: spec.partitions.map(|it| it.1),
@@ -181,8 +187,7 @@ impl Planner<'_> {
         Ok(false)
     }
 
-    async fn partitions(
-        &self,
+    fn partitions(
         plan: &mut Plan,
         topic: &Topic,
         spec: &TopicSpec,
@@ -192,22 +197,6 @@ impl Planner<'_> {
             return Err(AdminError::Kafka(error.clone()).into());
         }
         let (name, count) = (&topic.name, topic.partitions.len() as i32);
-        if let Some((at, wanted)) = spec.replication_factor
-            && topic.partitions.iter().any(|it| it.replicas.len() != wanted as usize)
-        {
-            // During a reassignment, a partition has both its old and its new replicas.
-            let moving = topics::moving_replicas(self.client).await?;
-            let described = topics::describe(self.client, Some(std::slice::from_ref(name))).await?;
-            let current = described.iter().find(|it| it.error.is_none()).unwrap_or(topic);
-            let differing =
-                current.target_replication_factors(&moving).find(|(_, factor)| *factor != wanted as usize);
-            if let Some((index, factor)) = differing {
-                return Err(at.error(format!(
-                    "Topic {name} has replication factor {factor} in partition {index}. Change it with \
-                     `ottla topics alter {name} --replication-factor {wanted}`"
-                )));
-            }
-        }
         let Some((at, wanted)) = spec.partitions.filter(|it| it.1 != count) else { return Ok(()) };
         if wanted < count {
             return Err(
@@ -418,6 +407,13 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
+
+/// Kafka counts the replicas that are still being copied, so a higher minimum would reject acks=all writes until they are done.
+fn raises_min_isr(change: &Change) -> bool {
+    let number =
+        |value: &Option<String>| value.as_deref().and_then(|it| it.trim().parse::<u32>().ok()).unwrap_or(1);
+    change.differences.iter().any(|it| it.key == "min.insync.replicas" && number(&it.to) > number(&it.from))
 }
 
 pub(super) fn differences<T: ToString>(

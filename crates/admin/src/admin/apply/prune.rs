@@ -51,7 +51,7 @@ pub(super) fn is_guard(key: &str, value: &str) -> bool {
         "min.insync.replicas" => !is("1"),
         "acks.all.durability" => is("fsync"),
         "flush.messages" => is("1"),
-        "unclean.leader.election.enable" | "remote.log.delete.on.disable" => is("false"),
+        "unclean.leader.election.enable" | "remote.log.delete.on.disable" | "balance.enable" => is("false"),
         "schema.validation.mode" => is("enforce"),
         _ => (key.contains("schema.validation") && !is("false")) || key.ends_with(".subject.name.strategy"),
     }

@@ -344,7 +344,7 @@ impl PartitionFacts {
                     "Broker {broker} is offline: it has stopped, or the controller has fenced it for missing heartbeats."
                 ),
                 format!(
-                    "If the process of broker {broker} has exited, start it. If it runs, read its log: it may not reach a controller, or need a restart because it was unregistered. If it is gone for good, move its replicas with `ottla cluster drain {broker}`."
+                    "If the process of broker {broker} has exited, start it. If it runs, read its log: it may not reach a controller, or need a restart because it was unregistered. If it is gone for good, move its replicas and unregister it with `ottla cluster decommission {broker}`."
                 ),
             )
         } else if replica.report().is_some_and(|it| it.is_directory_missing) {
