@@ -21,7 +21,7 @@ use ottla_dev::process::root;
 /// Cargo enforces the borders between crates. Here and in the other tables, a module is named without its crate.
 const LAYERS: &[&[&str]] = &[
     &["types"],
-    &["schema_format"],
+    &["schema_format", "balance_plan"],
     &["env", "config", "wire", "schema", "telemetry"],
     &["storage", "metadata"],
     &["security", "tiered", "health", "publish"],
@@ -30,7 +30,7 @@ const LAYERS: &[&[&str]] = &[
     &["replica", "controller"],
     &["coordinator", "share_partition"],
     &["producer_retries"],
-    &["mirror", "schema_registry"],
+    &["mirror", "schema_registry", "balancer"],
     &["api"],
     &["server", "monitoring"],
     &["http"],
@@ -47,6 +47,8 @@ const PURE: &[&str] = &[
     "schema_format",
     "schema_registry/state",
     "metadata",
+    "balance_plan",
+    "balancer/planning",
     "controller/decide",
     "controller/placement",
     "coordinator/shard",

@@ -6,6 +6,8 @@
 
 pub mod types;
 
+pub mod balance_plan;
+
 pub mod config;
 pub mod env;
 pub mod schema;

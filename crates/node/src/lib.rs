@@ -6,7 +6,7 @@
 use ottla_admin::admin;
 #[cfg(feature = "schema-registry")]
 use ottla_broker::schema_registry;
-use ottla_broker::{api, mirror, server};
+use ottla_broker::{api, balancer, mirror, server};
 use ottla_control::{controller, quorum};
 use ottla_coordinator::{coordinator, share_partition};
 use ottla_core::{client, config, env, metadata, schema, security, telemetry, types, wire};

@@ -6,6 +6,7 @@
 //! metadata gives them, brings partitions and coordinators to life, asks to lead, and only then takes clients in.
 //! Stopping goes the other way.
 
+mod balancing;
 mod broker_life;
 mod coordinators;
 pub mod dynamic_config;
@@ -323,6 +324,7 @@ impl Node {
             monitoring.set_state(NodeState::Recovery);
             recover_logs(env, &logs, publisher.image(), &layers).await;
             leadership::start(&to_brokers, &broker, begun.epoch);
+            balancing::start(env, &publisher, &broker, &services);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
             tiering::start(&publisher, &broker, &remote_logs);

@@ -6,9 +6,7 @@
 pub mod acls;
 pub mod activity;
 pub mod apply;
-mod balance_plan;
-#[cfg(test)]
-mod balance_plan_test;
+pub mod balance;
 mod client;
 pub mod cluster;
 pub mod configs;

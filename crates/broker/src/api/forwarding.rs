@@ -19,6 +19,7 @@ use crate::controller::ControllerError;
 use crate::controller::command::ApiError;
 use crate::controller::remote::envelope::{self, ClientRequest};
 use crate::schema::api;
+use crate::schema::messages::balance::AlterBalanceRequest;
 use crate::schema::messages::mirror::AlterMirrorRequest;
 use crate::schema::messages::restore_topic::RestoreTopicRequest;
 use crate::types::ErrorCode;
@@ -112,6 +113,7 @@ static ROUTES: &[Route] = &[
     route_of::<api::UnregisterControllerRequest>(),
     route_of::<RestoreTopicRequest>(),
     route_of::<AlterMirrorRequest>(),
+    route_of::<AlterBalanceRequest>(),
 ];
 
 /// The broker handles some resources of these APIs itself, and their handlers pass the rest to [`forward_part`].

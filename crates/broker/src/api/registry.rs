@@ -204,6 +204,9 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::describe_log_gaps::DescribeLogGaps>(),
     entry::<operations::schema_registry::SchemaRegistryCall>(),
     entry::<operations::schema_registry::SchemaLog>(),
+    entry::<operations::balance::AlterBalance>(),
+    entry::<operations::balance::DescribeBalance>(),
+    entry::<operations::balance::CollectLoad>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -376,9 +379,11 @@ mod tests {
                 | operations::act_as_user::ActAsUser::KEY
                 | operations::consumer_start::ConsumerStart::KEY
                 | operations::schema_registry::SchemaLog::KEY
+                | operations::balance::CollectLoad::KEY
                 | crate::api::groups::mirror_groups::MirrorGroups::KEY => On::InterBroker,
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY
+                | operations::balance::AlterBalance::KEY
                 | operations::alter_mirror::AlterMirror::KEY => On::Both,
                 _ => On::Broker,
             };

@@ -6,6 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use crate::balancer::Balancer;
 use crate::mirror::Mirroring;
 #[cfg(feature = "schema-registry")]
 use crate::schema_registry::SchemaRegistry;
@@ -14,12 +15,21 @@ use crate::schema_registry::SchemaRegistry;
 /// and the HTTP listeners serve before that.
 #[derive(Default)]
 pub struct Services {
+    balancer: OnceLock<Arc<Balancer>>,
     mirroring: OnceLock<Arc<Mirroring>>,
     #[cfg(feature = "schema-registry")]
     schema_registry: OnceLock<Arc<SchemaRegistry>>,
 }
 
 impl Services {
+    pub fn balancer(&self) -> Option<&Arc<Balancer>> {
+        self.balancer.get()
+    }
+
+    pub fn set_balancer(&self, balancer: Arc<Balancer>) {
+        assert!(self.balancer.set(balancer).is_ok(), "the balancer starts once");
+    }
+
     pub fn mirroring(&self) -> Option<&Arc<Mirroring>> {
         self.mirroring.get()
     }

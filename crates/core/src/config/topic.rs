@@ -17,6 +17,10 @@ properties! {
     /// When an acks=all write is acknowledged: `fsync` once every ISR member has synced it to disk, `replicated` once
     /// it is in their page caches, as in Kafka.
     "acks.all.durability", String, Is("fsync"), OneOf(&["fsync", "replicated"]), ClusterWide;
+    /// Whether balancing may move the topic's replicas and leaders. A drain moves them in any case.
+    "balance.enable", Boolean, Is("true"), Any, ClusterWide;
+    /// The `broker.rack` to which balancing moves the topic's leaders.
+    "balance.leader.rack", String, Is(""), Any, ClusterWide;
     /// How old records are removed: `delete` by age and size, `compact` by key, both, or neither.
     "cleanup.policy", List, Is("delete"), Members(&["compact", "delete"]), ClusterWide;
     /// Compression level for gzip when the broker recompresses.

@@ -121,6 +121,11 @@ pub trait Disk: Send + Sync {
     fn free_space(&self, path: &Path) -> io::Result<u64>;
     /// Bytes in all on the file system that holds `path`.
     fn total_space(&self, path: &Path) -> io::Result<u64>;
+    /// Bytes in use on the file system that holds `path`. Space that is reserved for others is neither used nor free.
+    #[doc(hidden)]
+    fn used_space(&self, path: &Path) -> io::Result<u64> {
+        Ok(self.total_space(path)?.saturating_sub(self.free_space(path)?))
+    }
 
     /// True if there is something at `path`.
     fn exists(&self, path: &Path) -> bool {

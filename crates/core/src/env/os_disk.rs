@@ -292,6 +292,11 @@ impl<P: Platform> Disk for OsDisk<P> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(stat.f_blocks * stat.f_frsize)
     }
+
+    fn used_space(&self, path: &Path) -> io::Result<u64> {
+        let stat = rustix::fs::statvfs(path)?;
+        Ok(stat.f_blocks.saturating_sub(stat.f_bfree) * stat.f_frsize)
+    }
 }
 
 fn device_of(path: &Path) -> io::Result<u64> {

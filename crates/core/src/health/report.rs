@@ -50,10 +50,14 @@ pub enum QuorumProblem {
 #[serde(default)]
 pub struct NodeReport {
     pub has_controller: bool,
+    /// The broker serves the RPCs of the balancer.
+    pub serves_balancing: bool,
     /// The caller lacks the permission for the fields below.
     pub is_denied: bool,
     pub metadata: Option<MetadataProblems>,
     pub conditions: Conditions,
+    /// Conditions that never change the status. A release that does not know their codes skips them.
+    pub notices: Conditions,
     /// The partitions of `__transaction_state` that were searched for the producers.
     pub searched: Vec<PartitionIndex>,
     /// Each producer with each partition of its current transaction.
@@ -152,7 +156,12 @@ impl Conditions {
             Some(report) if report.is_denied => {
                 conditions.add(Code::Incomplete, "its report needs Describe on the cluster");
             }
-            Some(report) => conditions = report.conditions,
+            Some(report) => {
+                conditions = report.conditions;
+                conditions
+                    .0
+                    .extend(report.notices.0.into_iter().filter(|(name, _)| Code::named(name).is_some()));
+            }
             None => {
                 conditions.add(Code::LimitedEvidence, "it is Apache Kafka or an older ottla release");
                 for (tag, code) in [

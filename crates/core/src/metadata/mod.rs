@@ -9,6 +9,7 @@
 
 pub mod acls;
 pub mod apply;
+pub mod balance;
 pub mod brokers;
 pub mod checkpoint_file;
 pub mod configs;

@@ -5,7 +5,7 @@
 use super::brokers::FeatureRange;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
-use super::{deleted_topics, mirrors};
+use super::{balance, deleted_topics, mirrors};
 
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -17,8 +17,13 @@ pub const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
 pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.version";
 
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 4] =
-    [mirrors::FEATURE, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION, deleted_topics::FEATURE];
+pub const PRIVATE_FEATURES: [&str; 5] = [
+    balance::FEATURE,
+    mirrors::FEATURE,
+    REASSIGNMENT_CONFIRMATION,
+    SCHEMA_VALIDATION,
+    deleted_topics::FEATURE,
+];
 
 /// A feature and its levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

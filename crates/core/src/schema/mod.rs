@@ -21,6 +21,7 @@
 #[macro_use]
 pub(crate) mod macros;
 pub mod api;
+pub mod balance;
 pub mod codec;
 pub mod consumer_protocol;
 mod debug;

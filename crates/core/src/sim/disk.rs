@@ -25,7 +25,7 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -89,6 +89,8 @@ struct FileNode {
     room: usize,
     /// The same at the last sync.
     durable_room: usize,
+    /// Its index in [`State::mounts`], unless it is on the root file system.
+    mount: Option<usize>,
     /// How many names it has.
     names: u32,
     /// How many have it open.
@@ -225,6 +227,8 @@ struct State {
     power_until: Option<u64>,
     capacity: Option<u64>,
     quota: Option<u64>,
+    /// The directories with file systems of their own, and their capacities.
+    mounts: Vec<(PathBuf, u64)>,
     block_bytes: usize,
     syncs_all: bool,
     synced_one_by_one_max: Option<usize>,
@@ -263,6 +267,7 @@ impl SimDisk {
             power_until: None,
             capacity: None,
             quota: None,
+            mounts: Vec::new(),
             block_bytes: 1,
             syncs_all: false,
             synced_one_by_one_max: None,
@@ -320,6 +325,12 @@ impl SimDisk {
     /// Limits that sum as a quota does: the file system has more room, and says so.
     pub fn set_quota(&self, bytes: Option<u64>) {
         self.state.lock().quota = bytes;
+    }
+
+    /// Gives the files that are created below `dir` from now on a capacity of their own, to which the other limits do not apply.
+    #[doc(hidden)]
+    pub fn mount(&self, dir: &Path, capacity: u64) {
+        self.state.lock().mounts.push((dir.to_owned(), capacity));
     }
 
     /// Gives room out in blocks of so many bytes, as file systems do. Without that a file takes what it has.
@@ -865,18 +876,33 @@ impl State {
         Ok(())
     }
 
+    fn mount_of(&self, path: &Path) -> Option<usize> {
+        self.mounts.iter().position(|(dir, _)| path.starts_with(dir))
+    }
+
+    fn capacity_of(&self, mount: Option<usize>) -> Option<u64> {
+        mount.map(|index| self.mounts[index].1).or(self.capacity)
+    }
+
     fn used(&self) -> u64 {
+        self.used_on(None)
+    }
+
+    fn used_on(&self, mount: Option<usize>) -> u64 {
         let room = |node: &Node| match node {
-            Node::File(file) if file.is_there() => file.room.next_multiple_of(self.block_bytes) as u64,
+            Node::File(file) if file.is_there() && file.mount == mount => {
+                file.room.next_multiple_of(self.block_bytes) as u64
+            }
             Node::File(_) | Node::Dir(_) => 0,
         };
         self.nodes.values().map(room).sum()
     }
 
     /// `None` without a limit.
-    fn free(&self) -> Option<u64> {
-        let limit = self.capacity.into_iter().chain(self.quota).min()?;
-        Some(limit.saturating_sub(self.used()))
+    fn free(&self, mount: Option<usize>) -> Option<u64> {
+        let quota = self.quota.filter(|_| mount.is_none());
+        let limit = self.capacity_of(mount).into_iter().chain(quota).min()?;
+        Some(limit.saturating_sub(self.used_on(mount)))
     }
 }
 
@@ -919,7 +945,8 @@ impl Disk for SimDisk {
                 if !state.has_room_for_files {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
-                let file = FileNode { modified: state.now, ..FileNode::default() };
+                let file =
+                    FileNode { modified: state.now, mount: state.mount_of(path), ..FileNode::default() };
                 state.add(dir, &last, Node::File(file))?
             }
             (Err(e), _) => return Err(e),
@@ -1000,6 +1027,9 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         let go = state.begin(Call::Name, &to.to_string_lossy())?;
+        if state.mount_of(from) != state.mount_of(to) {
+            return Err(io::ErrorKind::CrossesDevices.into());
+        }
         let ((from_dir, from), (to_dir, to)) = (state.parent(from)?, state.parent(to)?);
         if !state.has_room_for_names && to.len() > from.len() {
             return Err(io::ErrorKind::StorageFull.into());
@@ -1098,13 +1128,17 @@ impl Disk for SimDisk {
         Ok(Box::new(SimLock { disk: self.clone(), ino, life: state.life }))
     }
 
-    fn free_space(&self, _path: &Path) -> io::Result<u64> {
+    fn free_space(&self, path: &Path) -> io::Result<u64> {
         let state = self.state.lock();
-        Ok(state.capacity.map_or(u64::MAX / 2, |capacity| capacity.saturating_sub(state.used())))
+        let mount = state.mount_of(path);
+        Ok(state
+            .capacity_of(mount)
+            .map_or(u64::MAX / 2, |capacity| capacity.saturating_sub(state.used_on(mount))))
     }
 
-    fn total_space(&self, _path: &Path) -> io::Result<u64> {
-        Ok(self.state.lock().capacity.unwrap_or(u64::MAX / 2))
+    fn total_space(&self, path: &Path) -> io::Result<u64> {
+        let state = self.state.lock();
+        Ok(state.capacity_of(state.mount_of(path)).unwrap_or(u64::MAX / 2))
     }
 }
 
@@ -1170,7 +1204,7 @@ impl SimFile {
             Err(e) if call == Call::Sync && e.raw_os_error() == Some(5) => Err(e),
             Err(e) => return Err(e),
         };
-        let free = if call == Call::Write { state.free() } else { None };
+        let free = if call == Call::Write { state.free(state.mount_of(Path::new(&self.name))) } else { None };
         let (now, block) = (state.now, state.block_bytes);
         let dies = state.power_until == Some(state.calls);
         let Some(Node::File(file)) = state.nodes.get_mut(&self.ino) else {

@@ -226,3 +226,18 @@ fn only_the_file_reports_a_write_error_that_syncfs_has_missed() {
     let content = |path| crate::env::disk::read_file(&disk, Path::new(path), 1).unwrap();
     assert_eq!(["/kept", "/lost"].map(content), [b"x", b"\0"]);
 }
+
+#[test]
+fn a_mounted_directory_has_its_own_capacity() {
+    let disk = SimDisk::new();
+    disk.set_capacity(Some(100));
+    disk.mount(path("/a"), 10);
+    disk.create_dir_all(path("/a")).unwrap();
+    let write =
+        |name| disk.open(path(name), OpenMode::CreateNew).unwrap().write_at(0, &[IoSlice::new(&[1; 30])]);
+    assert_eq!(write("/a/f").unwrap_err().kind(), io::ErrorKind::StorageFull);
+    write("/ab").unwrap();
+    let space = |dir| (disk.free_space(path(dir)).unwrap(), disk.total_space(path(dir)).unwrap());
+    assert_eq!([space("/a"), space("/")], [(0, 10), (70, 100)]);
+    assert_eq!(disk.rename(path("/a/f"), path("/f")).unwrap_err().kind(), io::ErrorKind::CrossesDevices);
+}

@@ -98,6 +98,9 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_045, "DescribeLogGaps"),
     private(10_050, "SchemaRegistryCall"),
     private(10_051, "SchemaLog"),
+    private(10_060, "AlterBalance"),
+    private(10_061, "DescribeBalance"),
+    private(10_062, "CollectLoad"),
 ];
 
 macro_rules! apis {

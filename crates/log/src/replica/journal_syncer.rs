@@ -17,7 +17,7 @@ use crate::types::TopicPartition;
 /// Faster commits do not overlap: they wait for the CPU more than for the disk.
 const SLOW_COMMIT: Duration = Duration::from_micros(500);
 /// A task completes a commit of more partitions, so that the next commit does not wait for their locks and wake-ups.
-const COMPLETED_INLINE_MAX: usize = 32;
+const COMPLETED_INLINE_MAX: usize = 2;
 
 /// The partitions of a broker.
 pub(super) trait PartitionTable: Send + Sync {

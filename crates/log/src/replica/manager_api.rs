@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::balancing::Balancing;
 use super::compaction::cleaner::{CleanerSettings, LogCleaner};
 use super::compaction::cleaner_stats::CleanerStats;
 use super::compaction::compaction_reports::{connect_peers, report_compaction};
@@ -152,6 +153,11 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub async fn dir_usage(&self, is_wanted: impl Fn(&str, PartitionIndex) -> bool) -> Vec<Option<DirUsage>> {
         dir_usage(self, is_wanted).await
+    }
+
+    #[doc(hidden)]
+    pub fn balancing(&self) -> Balancing<'_> {
+        Balancing::new(self)
     }
 }
 

@@ -17,6 +17,7 @@
 //! 5. The tasks that visit all partitions: `roles`, `maintenance`, `compaction`, `log_dirs`, `diagnosis`, and those in `leading`,
 //!    `tiering` and `integrity`. `manager_api` lets other crates start and query them.
 
+mod balancing;
 mod compaction;
 mod decompression;
 mod diagnosis;
@@ -53,6 +54,8 @@ mod tiering;
 mod validation;
 
 pub use crate::storage::MirrorLogError;
+#[doc(hidden)]
+pub use balancing::Balancing;
 pub use compaction::cleaner::CleanerSettings;
 #[doc(hidden)]
 pub use compaction::cleaner_stats::CleanerStats;

@@ -5,7 +5,7 @@
 
 use super::partition::{Partition, Role};
 use super::shared::Shared;
-use super::throttle::{LOOK_FOR_ROOM_MS, Throttles, holds};
+use super::throttle::{LOOK_FOR_ROOM_MS, Quota, Throttles, holds};
 use crate::types::{Ms, NodeId};
 
 /// The leader's side of a partition's throttle.
@@ -72,12 +72,15 @@ pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
     if partition.log_dir().is_full_for(partition.topic()) {
         return Some(LOOK_FOR_ROOM_MS);
     }
-    let quota = &partition.shared().throttles.follower;
-    quota.limited()?;
-    if !throttles_follower(partition) || may_hold_high_watermark(partition) {
-        return None;
-    }
-    quota.holds_back_for(partition.shared().now())
+    follower_quotas(partition).filter_map(|quota| quota.holds_back_for(partition.shared().now())).max()
+}
+
+/// The limits that apply to a follower's next fetch: the operator's, and the balancer's.
+fn follower_quotas(partition: &Partition) -> impl Iterator<Item = &Quota> {
+    let throttles = &partition.shared().throttles;
+    let is_throttled = throttles.follower.limited().is_some() && throttles_follower(partition);
+    let quotas = [is_throttled.then_some(&throttles.follower), throttles.pacing(partition.key())];
+    quotas.into_iter().flatten().filter(|_| !may_hold_high_watermark(partition))
 }
 
 fn may_hold_high_watermark(partition: &Partition) -> bool {
@@ -86,15 +89,10 @@ fn may_hold_high_watermark(partition: &Partition) -> bool {
         || state.caught_up_at().is_some_and(|at| shared.now() - at <= shared.lag_ms_max())
 }
 
-/// Counts fetched bytes against the follower rate.
+/// Counts fetched bytes against the follower's limits.
 pub(super) fn record_fetched(partition: &Partition, bytes: usize) {
-    let quota = &partition.shared().throttles.follower;
-    if bytes > 0
-        && quota.limited().is_some()
-        && throttles_follower(partition)
-        && !may_hold_high_watermark(partition)
-    {
-        quota.take(bytes as i64, partition.shared().now());
+    if bytes > 0 {
+        follower_quotas(partition).for_each(|quota| quota.take(bytes as i64, partition.shared().now()));
     }
 }
 

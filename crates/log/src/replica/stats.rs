@@ -61,6 +61,8 @@ pub struct ReplicaStats {
     pub isr_expands: Counter,
     /// By log directory.
     pub fsyncs: BTreeMap<PathBuf, Mutex<Histogram>>,
+    /// Samples that the balancer has yet to collect.
+    pub(super) produce_latency: Mutex<Histogram>,
 }
 
 impl ReplicaStats {
@@ -71,6 +73,7 @@ impl ReplicaStats {
             isr_shrinks: Counter::default(),
             isr_expands: Counter::default(),
             fsyncs: dirs.iter().map(|dir| (dir.path().to_owned(), Mutex::default())).collect_btree(),
+            produce_latency: Mutex::default(),
         }
     }
 

@@ -8,10 +8,11 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use crate::config::ThrottledReplicas;
-use crate::types::{Ms, NodeId, PartitionIndex};
+use crate::types::{FastSet, Ms, NodeId, PartitionIndex, TopicId};
 
 /// The rate that limits nothing.
 pub const UNLIMITED: i64 = i64::MAX;
@@ -79,6 +80,15 @@ impl Quota {
         }
     }
 
+    /// Changes the rate without a refill. A rate that changes every second would otherwise be exceeded twofold.
+    pub(super) fn adjust(&self, rate: i64, now: Ms) {
+        let mut bucket = self.bucket.lock();
+        match self.rate.swap(rate.max(0), Ordering::AcqRel) {
+            UNLIMITED => *bucket = Bucket { credit: 1, filled_at: now },
+            previous => bucket.fill(previous, now),
+        }
+    }
+
     /// The rate, if there is one. Looks at nothing else, so a broker without one pays nothing.
     pub(super) fn limited(&self) -> Option<i64> {
         Some(self.rate.load(Ordering::Acquire)).filter(|rate| *rate != UNLIMITED)
@@ -111,6 +121,18 @@ pub(super) struct Throttles {
     pub(super) follower: Quota,
     /// Of copies in other log directories (KIP-113).
     pub(super) moves: Quota,
+    /// The limit for the copies of `paced`, from other brokers and from other log directories.
+    pub(super) balancer: Quota,
+    /// The partitions that this broker copies for the balancer.
+    pub(super) paced: ArcSwap<FastSet<(TopicId, PartitionIndex)>>,
+}
+
+impl Throttles {
+    /// The balancer's limit, if it applies to the partition.
+    pub(super) fn pacing(&self, partition: (TopicId, PartitionIndex)) -> Option<&Quota> {
+        self.balancer.limited()?;
+        self.paced.load().contains(&partition).then_some(&self.balancer)
+    }
 }
 
 pub(super) fn holds(replicas: &ThrottledReplicas, partition: PartitionIndex, node: NodeId) -> bool {
@@ -180,6 +202,15 @@ mod tests {
         assert_eq!(quota.holds_back_for(1 << 40), Some(WAIT_MS_MAX));
         quota.set(UNLIMITED, 0);
         assert_eq!(quota.holds_back_for(0), None);
+    }
+
+    #[test]
+    fn an_adjusted_rate_brings_no_burst() {
+        let quota = Quota::default();
+        quota.adjust(100, 0);
+        quota.take(100, 0);
+        quota.adjust(200, 500);
+        assert_eq!(quota.holds_back_for(500), Some(250));
     }
 
     #[test]

@@ -438,4 +438,16 @@ pub(super) const RULES: &[AccessRule] = &[
         ],
     ),
     nodes_only!(messages::schema_registry::SchemaLogRequest),
+    rule(
+        messages::balance::AlterBalanceRequest::KEY,
+        &[
+            check(Alter, Cluster, Whole).when("an operator's goals"),
+            check(ClusterAction, Cluster, Whole).when("the planning broker's moves"),
+        ],
+    ),
+    rule(
+        messages::balance::DescribeBalanceRequest::KEY,
+        &[check(ClusterAction, Cluster, Other("the other check decides")), check(Describe, Cluster, Whole)],
+    ),
+    nodes_only!(messages::balance::CollectLoadRequest),
 ];

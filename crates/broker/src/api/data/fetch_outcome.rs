@@ -10,19 +10,28 @@ pub(super) fn record<'a>(
     cx: &RequestContext,
     reads: impl Iterator<Item = (Option<&'a Partition>, &'a PartitionRead)>,
 ) {
-    let Some(stats) = &cx.connection.stats else { return };
+    let is_follower = cx.connection.is_follower();
+    let count_bytes = |partition: &Partition, read: &PartitionRead| match read.records_len() {
+        0 => {}
+        bytes if is_follower => partition.traffic().add(Traffic::ReplicationBytesOut, bytes.into()),
+        bytes => partition.count_bytes_out(bytes.into()),
+    };
+    let Some(stats) = &cx.connection.stats else {
+        // The balancer needs the consumers' traffic also on a broker without metrics.
+        if !is_follower {
+            reads.for_each(|(partition, read)| partition.into_iter().for_each(|it| count_bytes(it, read)));
+        }
+        return;
+    };
     let (kind, mut stripe) = (cx.connection.fetch_kind(), stats.stripe());
-    let bytes_out =
-        if cx.connection.is_follower() { Traffic::ReplicationBytesOut } else { Traffic::BytesOut };
     let counts = stripe.of(kind);
     for (partition, read) in reads {
         counts.count_error_code(read.error.code());
-        let Some(traffic) = partition.map(Partition::traffic) else { continue };
-        traffic.add(Traffic::FetchRequests, 1);
-        if read.records.is_some() {
-            traffic.add(bytes_out, read.records_len().into());
-        } else if read.error == ErrorCode::KafkaStorageError {
-            traffic.add(Traffic::FailedFetchRequests, 1);
+        let Some(partition) = partition else { continue };
+        partition.traffic().add(Traffic::FetchRequests, 1);
+        count_bytes(partition, read);
+        if read.records.is_none() && read.error == ErrorCode::KafkaStorageError {
+            partition.traffic().add(Traffic::FailedFetchRequests, 1);
         }
     }
 }

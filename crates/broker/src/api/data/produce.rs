@@ -91,6 +91,9 @@ impl Produce {
     }
 }
 
+/// The latency of one in this many requests of a connection is measured. It is odd, because a client may alternate between two APIs.
+const LATENCY_SAMPLING: i32 = 3;
+
 /// A produce whose batches are appended in order.
 struct Producing {
     cx: RequestContext,
@@ -99,6 +102,8 @@ struct Producing {
     /// Has an entry for each batch that is done, so it also shows where to continue after a pause.
     response: ProduceResponse,
     writes: Writes,
+    /// Set if the request's latency is sampled.
+    sampled_at: Option<Instant>,
 }
 
 /// The writes of a produce, and what its response has to wait for.
@@ -171,7 +176,8 @@ impl Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
         let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
-        Producing { cx, request, rejected, response, writes }
+        let sampled_at = (cx.correlation_id % LATENCY_SAMPLING == 0).then(Instant::now);
+        Producing { cx, request, rejected, response, writes, sampled_at }
     }
 
     /// Most produces never pause, and need no future for their appends.
@@ -184,7 +190,7 @@ impl Producing {
 
     /// Writes the remaining batches. `validated` is the result for the batch that paused last.
     fn write_batches(&mut self, mut validated: Option<Validated>) -> Result<(), Pause> {
-        let Producing { cx, request, rejected, response, writes } = self;
+        let Producing { cx, request, rejected, response, writes, .. } = self;
         let mut refused = cx.connection.refused_batches.lock();
         refused.forget_old();
         let paused_topic = response.responses.len().saturating_sub(1);
@@ -473,7 +479,7 @@ fn retriable_if_stale(partition: &Partition, failure: AppendError) -> AppendErro
 impl Producing {
     /// Responds once the forwarded batches are written and the appended ones are acknowledged.
     fn respond(self) -> Answer {
-        let Producing { mut cx, request, mut response, writes, .. } = self;
+        let Producing { mut cx, request, mut response, writes, sampled_at, .. } = self;
         let Writes { verified, wait, mirrored, .. } = writes;
         let (masked, acks, timeout) = (verified.masked_errors, request.acks, acks_timeout(&request));
         if acks == 0 {
@@ -483,6 +489,7 @@ impl Producing {
         if wait.is_none() && mirrored.is_none() {
             withhold_without_lease(&cx, acks, &mut response);
             if !has_other_leaders(&cx, &response) {
+                record_latency(&cx, sampled_at);
                 return ready(&cx, &response, &masked);
             }
         }
@@ -502,11 +509,20 @@ impl Producing {
             }
             if has_other_leaders(&cx, &response) {
                 tell_leaders(&cx, &mut response, begun + NEXT_LEADER_MAX).await;
+            } else {
+                record_latency(&cx, sampled_at);
             }
             produce_outcome::record(&cx, &response, &masked);
             Response::encode(&cx, &response)
         });
         Answer::Later { answer, wait: Wait::Overlaps }
+    }
+}
+
+/// The balancer slows its copies down when this latency rises.
+fn record_latency(cx: &RequestContext, sampled_at: Option<Instant>) {
+    if let Some(sampled_at) = sampled_at {
+        cx.broker.replicas.balancing().record_produce_latency(sampled_at.elapsed());
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod act_as_user;
 pub(super) mod alter_mirror;
+pub(super) mod balance;
 pub(super) mod check_mirror_source;
 pub(super) mod consumer_start;
 pub(crate) mod control_group;

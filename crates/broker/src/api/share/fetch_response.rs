@@ -70,7 +70,7 @@ fn count_bytes_out(
         && let Some(Ok(partition)) =
             cx.broker.replicas.topic_by_id(*topic).map(|topic| topic.partition(*index))
     {
-        partition.traffic().add(crate::replica::Traffic::BytesOut, records.len.into());
+        partition.count_bytes_out(records.len.into());
     }
 }
 

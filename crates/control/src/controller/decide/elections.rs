@@ -57,7 +57,7 @@ pub(super) fn elect(
     Ok(Decision { records, reply: Reply::ElectLeaders(answers) })
 }
 
-fn elect_one(
+pub(super) fn elect_one(
     facts: &Facts<'_>,
     electorate: &Electorate<'_>,
     kind: ElectionKind,

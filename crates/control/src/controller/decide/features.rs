@@ -5,7 +5,7 @@ use crate::metadata::MetadataImage;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::{KRAFT_VERSION, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION};
 use crate::metadata::versions::ELIGIBLE_LEADER_REPLICAS;
-use crate::metadata::{deleted_topics, mirrors};
+use crate::metadata::{balance, deleted_topics, mirrors};
 use crate::schema::metadata::FeatureLevelRecord;
 use crate::types::{Bug, ErrorCode, NodeId};
 
@@ -72,7 +72,7 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     if name == SCHEMA_VALIDATION {
         return invalid("Topic settings turn validation on, and this level stays 0.".to_owned());
     }
-    if name == REASSIGNMENT_CONFIRMATION {
+    if name == REASSIGNMENT_CONFIRMATION || name == balance::FEATURE {
         return invalid("Each broker that supports it uses it, and this level stays 0.".to_owned());
     }
     if *level < 0 {

@@ -4,6 +4,7 @@
 //! of errors are Kafka's, since clients and scripts read them.
 
 pub mod access;
+pub mod balance;
 pub mod brokers;
 pub mod change;
 pub mod configs;

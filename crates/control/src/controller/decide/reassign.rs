@@ -32,6 +32,9 @@ pub(super) fn alter(
             } else {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate partition."))
             };
+            if let Ok(Some(_)) = outcome {
+                records.extend(super::balance::on_operator_reassignment(facts.image, name, one.partition));
+            }
             let outcome = outcome.map(|record| records.extend(record.map(Into::into)));
             outcomes.push((one.partition, outcome));
         }
@@ -40,7 +43,7 @@ pub(super) fn alter(
     Decision { records, reply: Reply::AlterPartitionReassignments(answers) }
 }
 
-fn alter_one(
+pub(super) fn alter_one(
     facts: &Facts<'_>,
     electorate: &Electorate<'_>,
     name: &str,

@@ -13,7 +13,7 @@ use crate::metadata::supported::{SCHEMA_VALIDATION, features};
 use crate::metadata::{
     ConfigResource, Endpoint, FeatureRange, MetadataDelta, MetadataImage, NO_LEADER, Partition,
 };
-use crate::metadata::{deleted_topics, mirrors};
+use crate::metadata::{balance, deleted_topics, mirrors};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::types::{BrokerEpoch, ErrorCode, Ms, NodeId, PartitionIndex, Rng};
 
@@ -162,6 +162,7 @@ impl Cluster {
             features: vec![
                 FeatureRange::new(METADATA_VERSION, 0, LEVEL),
                 FeatureRange::new(elr::FEATURE, 0, 1),
+                FeatureRange::new(balance::FEATURE, 0, 1),
                 FeatureRange::new(deleted_topics::FEATURE, 0, 1),
                 FeatureRange::new(mirrors::FEATURE, 0, 1),
                 FeatureRange::new(SCHEMA_VALIDATION, 0, 1),

@@ -27,6 +27,24 @@ fn count_values(json: &[u8]) -> (usize, usize) {
     (commas + containers, containers)
 }
 
+pub(super) fn parse_bounded<T: DeserializeOwned>(
+    json: &[u8],
+    values_max: usize,
+    containers_max: usize,
+) -> Result<T, String> {
+    if json.len() > REQUEST_BYTES_MAX {
+        return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
+    }
+    let (values, containers) = count_values(json);
+    if values > values_max {
+        return Err(format!("the request has more than {values_max} JSON values"));
+    }
+    if containers > containers_max {
+        return Err(format!("the request has more than {containers_max} JSON arrays and objects"));
+    }
+    from_json(json)
+}
+
 macro_rules! json_request {
     ($(#[$meta:meta])* $name:ident, key $key:literal, values $values_max:literal, containers $containers_max:literal) => {
         message! {
@@ -40,26 +58,17 @@ macro_rules! json_request {
         wire_message! { request $name, key $key, response MirrorResponse }
 
         impl $name {
-            pub fn new(body: &impl Serialize, timeout_ms: i32) -> $name {
-                $name { json: to_json(body).into(), timeout_ms }
+            pub fn new(body: &impl serde::Serialize, timeout_ms: i32) -> $name {
+                $name { json: $crate::schema::mirror::to_json(body).into(), timeout_ms }
             }
 
-            pub fn body<T: DeserializeOwned>(&self) -> Result<T, String> {
-                if self.json.len() > REQUEST_BYTES_MAX {
-                    return Err(format!("the request is larger than {REQUEST_BYTES_MAX} bytes"));
-                }
-                let (values, containers) = count_values(&self.json);
-                if values > $values_max {
-                    return Err(format!("the request has more than {} JSON values", $values_max));
-                }
-                if containers > $containers_max {
-                    return Err(format!("the request has more than {} JSON arrays and objects", $containers_max));
-                }
-                from_json(&self.json)
+            pub fn body<T: serde::de::DeserializeOwned>(&self) -> Result<T, String> {
+                $crate::schema::messages::mirror::parse_bounded(&self.json, $values_max, $containers_max)
             }
         }
     };
 }
+pub(super) use json_request;
 
 json_request! {
     /// Takes a `MirrorCommand` and returns a `MirrorCommandResult`.

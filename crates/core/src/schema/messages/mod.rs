@@ -54,6 +54,9 @@ pub mod write_txn_markers_response;
 pub mod act_as_user;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]
+pub mod balance;
+#[allow(unreachable_pub, dead_code)]
+#[doc(hidden)]
 pub mod consumer_start;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]

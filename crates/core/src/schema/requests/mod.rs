@@ -138,6 +138,9 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10045 => &messages::mirror::DescribeLogGapsRequest::LAYOUT,
         10050 => &messages::schema_registry::SchemaRegistryCallRequest::LAYOUT,
         10051 => &messages::schema_registry::SchemaLogRequest::LAYOUT,
+        10060 => &messages::balance::AlterBalanceRequest::LAYOUT,
+        10061 => &messages::balance::DescribeBalanceRequest::LAYOUT,
+        10062 => &messages::balance::CollectLoadRequest::LAYOUT,
         _ => return None,
     })
 }

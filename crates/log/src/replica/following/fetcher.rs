@@ -349,11 +349,15 @@ impl Fetcher {
     }
 
     /// How long the leader may hold a fetch. The wait ends with the first backoff: a follower often learns of an election before the new
-    /// leader does, and acks=all writes would otherwise stall until the fetch of the other partitions times out.
+    /// leader does, and acks=all writes would otherwise stall until the fetch of the other partitions times out. It also ends with a
+    /// throttle's delay, so that a copy is spread evenly over time.
     fn wait_ms_max(&self, now: Ms) -> i32 {
         let unsettled = self.unsettled.iter().filter_map(|key| self.followed.get(key));
         let backoffs = unsettled.filter_map(|it| match it.following.next(now) {
             Next::WaitUntil(at) => i32::try_from(at - now).ok(),
+            Next::Fetch { .. } if !self.awaiting_check.contains(&it.partition.key()) => {
+                i32::try_from(fetch_delay(&it.partition).unwrap_or(0)).ok()
+            }
             _ => None,
         });
         backoffs.fold(self.fetchers.settings.wait_ms_max, i32::min)

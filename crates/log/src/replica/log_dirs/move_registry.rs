@@ -57,7 +57,7 @@ impl Moves {
         }
     }
 
-    pub(super) fn remember(&self, name: TopicPartition, dir: &Path) {
+    pub(in crate::replica) fn remember(&self, name: TopicPartition, dir: &Path) {
         let mut remembered = self.remembered.lock();
         if remembered.len() < REMEMBERED_MAX || remembered.contains_key(&name) {
             remembered.insert(name, dir.to_owned());

@@ -371,10 +371,12 @@ impl Mover {
 
     /// Copies until the end of the log, or until the move is over.
     async fn catch_up(&self) -> Result<Came, MoveError> {
+        let throttles = &self.shared.throttles;
+        let quotas = || throttles.pacing(self.partition.key()).into_iter().chain([&throttles.moves]);
         loop {
             // Once the controller was told the replica counts where the copy is, which must not fall behind then.
             if !self.moving.is_told()
-                && let Some(ms) = self.shared.throttles.moves.holds_back_for(self.shared.now())
+                && let Some(ms) = quotas().filter_map(|it| it.holds_back_for(self.shared.now())).max()
             {
                 tokio::time::sleep(Duration::from_millis(ms.unsigned_abs())).await;
                 continue;
@@ -382,7 +384,7 @@ impl Mover {
             let came =
                 self.run_blocking(|partition, moving, _, now| LogMover::new(partition).copy_on(moving, now));
             match came.await.unwrap_or(Ok(Came::Nowhere))? {
-                Came::On(bytes) => self.shared.throttles.moves.take(bytes as i64, self.shared.now()),
+                Came::On(bytes) => quotas().for_each(|it| it.take(bytes as i64, self.shared.now())),
                 over => return Ok(over),
             }
         }

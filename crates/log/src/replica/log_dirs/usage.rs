@@ -40,6 +40,15 @@ pub(in crate::replica) async fn dir_usage(
     replicas: &ReplicaManager,
     is_wanted: impl Fn(&str, PartitionIndex) -> bool,
 ) -> Vec<Option<DirUsage>> {
+    in_each_dir(replicas, is_wanted, measure).await
+}
+
+/// Runs `measure` for each log directory and its wanted partitions, with results as in [`dir_usage`].
+pub(in crate::replica) async fn in_each_dir<T: Send + 'static>(
+    replicas: &ReplicaManager,
+    is_wanted: impl Fn(&str, PartitionIndex) -> bool,
+    measure: fn(&DirWork, &[Arc<Partition>]) -> Option<T>,
+) -> Vec<Option<T>> {
     // Partitions are grouped once, so one that moves meanwhile is still measured.
     let mut groups = vec![Vec::new(); replicas.shared.dirs.len()];
     for topic in replicas.topics() {

@@ -119,7 +119,7 @@ impl<'a> MirrorLog<'a> {
         }
         if bytes > 0 {
             let settings = self.partition.load_settings();
-            self.partition.traffic().add(Traffic::BytesIn, bytes);
+            self.partition.count_bytes_in(bytes);
             self.partition.traffic().add(Traffic::MessagesIn, records);
             state.report_append(bytes as i64);
             self.partition.advance(&mut state, &self.partition.rules(&settings));

@@ -297,7 +297,7 @@ impl Partition {
         }
         self.traffic.add(Traffic::ProduceRequests, 1);
         if !info.duplicate {
-            self.traffic.add(Traffic::BytesIn, info.bytes);
+            self.count_bytes_in(info.bytes);
             self.traffic.add(Traffic::MessagesIn, (end - info.first_offset).unsigned_abs());
         }
         state.report_append(info.bytes as i64);

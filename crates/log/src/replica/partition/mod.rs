@@ -17,7 +17,7 @@ mod read;
 mod read_types;
 mod state;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ use super::roles::QueuePlace;
 use super::settings::PartitionSettings;
 use super::shared::{DirQueues, DirWork, Shared};
 use super::state::{CommittedOffsets, PublishedOffsets, PublishedRole, SchemaRules};
-use super::stats::TopicTraffic;
+use super::stats::{TopicTraffic, Traffic};
 use super::tiering::RemoteLog;
 use crate::config::topic::Durability;
 use crate::env::block_in_place;
@@ -75,6 +75,8 @@ pub struct Partition {
     /// Notified when a sync ends, for the thread that closes the log.
     sync_ended: Condvar,
     traffic: Arc<TopicTraffic>,
+    /// The bytes from producers and to consumers since the balancer last collected them.
+    recent_traffic: [AtomicU64; 2],
     /// Set once the topic has been tiered.
     remote: OnceLock<Arc<RemoteLog>>,
     queue_place: QueuePlace,
@@ -101,6 +103,7 @@ impl Partition {
         Arc::new(Partition {
             lock: PartitionLock::new(state, log_dir, Arc::clone(&shared.dirs)),
             traffic: shared.stats.topic(topic_id, &topic),
+            recent_traffic: Default::default(),
             shared,
             topic,
             topic_id,
@@ -184,6 +187,22 @@ impl Partition {
     #[doc(hidden)]
     pub fn traffic(&self) -> &TopicTraffic {
         &self.traffic
+    }
+
+    pub(super) fn count_bytes_in(&self, bytes: u64) {
+        self.traffic.add(Traffic::BytesIn, bytes);
+        self.recent_traffic[0].fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts the bytes of a response to a consumer.
+    #[doc(hidden)]
+    pub fn count_bytes_out(&self, bytes: u64) {
+        self.traffic.add(Traffic::BytesOut, bytes);
+        self.recent_traffic[1].fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn recent_traffic(&self) -> &[AtomicU64; 2] {
+        &self.recent_traffic
     }
 
     /// True if the log is corrupt, and has to be truncated before it can follow.

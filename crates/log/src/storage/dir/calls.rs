@@ -188,6 +188,10 @@ impl Disk for CountedDisk {
         self.calls.count(CallKind::Lookup, || self.disk.total_space(path))
     }
 
+    fn used_space(&self, path: &Path) -> io::Result<u64> {
+        self.calls.count(CallKind::Lookup, || self.disk.used_space(path))
+    }
+
     fn exists(&self, path: &Path) -> bool {
         self.calls.count(CallKind::Lookup, || self.disk.exists(path))
     }

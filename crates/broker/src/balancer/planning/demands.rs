@@ -1,0 +1,76 @@
+//! What is asked of the cluster in one round: the goals in force, and the brokers that are replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Facts;
+use crate::schema::balance::{BALANCE_KEY, BalanceMode, Goal, MoveReason, Objective, StartedMove};
+use crate::types::{CollectBTree, NodeId, TopicId};
+
+pub(super) struct Demands {
+    /// The goals that are not cancelled, by key.
+    pub(super) goals: BTreeMap<String, Goal>,
+    /// The brokers that a goal empties, each with that goal's key.
+    pub(super) leaving: BTreeMap<NodeId, String>,
+    /// The brokers that have been offline for `cluster.balance.replace.after.ms`.
+    pub(super) lost: BTreeSet<NodeId>,
+    /// The wanted replication factors, each with its goal's key.
+    pub(super) factors: BTreeMap<TopicId, (usize, String)>,
+    /// An operator has recently cancelled balancing, which suspends all moves that have no goal.
+    pub(super) is_suspended: bool,
+    mode: BalanceMode,
+    replaces: bool,
+}
+
+impl Demands {
+    /// A later goal replaces an earlier one with the same key.
+    pub(super) fn new(
+        facts: &Facts<'_>,
+        goals: impl Iterator<Item = Goal>,
+        mut lost: BTreeSet<NodeId>,
+    ) -> Demands {
+        let mut by_key = BTreeMap::new();
+        goals.for_each(|goal| drop(by_key.insert(goal.objective.key(), goal)));
+        let is_suspended = by_key.get(BALANCE_KEY).is_some_and(|it| it.cancelled.is_some());
+        by_key.retain(|_, goal| goal.cancelled.is_none());
+        let leaving =
+            by_key.iter().filter_map(|(key, it)| Some((it.objective.leaving_broker()?, key.clone())));
+        let factors = by_key.iter().filter_map(|(key, it)| match it.objective {
+            Objective::ReplicationFactor { factor, .. } => Some((it.topic_id?, (factor.into(), key.clone()))),
+            _ => None,
+        });
+        let (leaving, factors) = (leaving.collect_btree(), factors.collect_btree());
+        lost.retain(|_| !is_suspended);
+        let (mode, replaces) = (facts.settings.mode, facts.settings.replace_after_ms.is_some());
+        Demands { goals: by_key, leaving, lost, factors, is_suspended, mode, replaces }
+    }
+
+    pub(super) fn is_emptied(&self, broker: NodeId) -> bool {
+        self.leaving.contains_key(&broker) || self.lost.contains(&broker)
+    }
+
+    /// True if moves are required whether or not the cluster is being balanced.
+    pub(super) fn requires_moves(&self) -> bool {
+        !(self.leaving.is_empty() && self.lost.is_empty() && self.factors.is_empty())
+    }
+
+    pub(super) fn has_balance_goal(&self) -> bool {
+        self.goals.contains_key(BALANCE_KEY)
+    }
+
+    pub(super) fn wants_balance(&self) -> bool {
+        self.has_balance_goal() || (self.mode == BalanceMode::On && !self.is_suspended)
+    }
+
+    /// False if the move's goal is cancelled, or the setting that caused it is turned off.
+    pub(super) fn still_wants(&self, started: &StartedMove) -> bool {
+        match started.reason {
+            MoveReason::Replace => self.replaces && !self.is_suspended,
+            _ if started.goal == BALANCE_KEY => self.wants_balance(),
+            _ => self.goals.contains_key(&started.goal),
+        }
+    }
+
+    pub(super) fn cap_of(&self, started: &StartedMove) -> Option<u64> {
+        self.goals.get(&started.goal)?.throttle
+    }
+}

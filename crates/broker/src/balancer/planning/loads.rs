@@ -1,0 +1,104 @@
+//! The loads that the brokers have reported in one round. A broker or replica that is missing here is unknown, not empty.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::Key;
+use crate::balance_plan::DiskUse;
+use crate::metadata::Partition;
+use crate::schema::messages::balance::CollectLoadResponse;
+use crate::types::{CollectBTree, FastMap, Ms, NodeId, Offset, TopicId};
+
+/// Sizes come from other brokers. This limit of 1 PiB keeps their sums from overflowing.
+const BYTES_MAX: i64 = 1 << 50;
+
+pub(in crate::balancer) struct Loads(pub(super) BTreeMap<NodeId, BrokerLoad>);
+
+pub(super) struct BrokerLoad {
+    pub(super) window_ms: Ms,
+    /// `Some(0)` if the broker has served no producer.
+    pub(super) latency_us: Option<u64>,
+    pub(super) dirs: Vec<Dir>,
+    pub(super) replicas: FastMap<Key, Replica>,
+    /// The copies that are being made in another log directory.
+    pub(super) futures: FastMap<Key, Replica>,
+}
+
+pub(super) struct Dir {
+    pub(super) id: Uuid,
+    pub(super) path: String,
+    pub(super) disk: Option<DiskUse>,
+    pub(super) is_cordoned: bool,
+    pub(super) replica_bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Replica {
+    /// The position in [`BrokerLoad::dirs`].
+    pub(super) dir: usize,
+    pub(super) bytes: u64,
+    pub(super) log_end_offset: Offset,
+    /// The bytes in and out during [`BrokerLoad::window_ms`].
+    pub(super) traffic: [u64; 2],
+}
+
+impl Loads {
+    pub(in crate::balancer) fn new(responses: impl Iterator<Item = (NodeId, CollectLoadResponse)>) -> Loads {
+        Loads(responses.map(|(id, response)| (id, BrokerLoad::new(response))).collect_btree())
+    }
+
+    pub(super) fn replica(&self, broker: NodeId, key: Key) -> Option<&Replica> {
+        self.0.get(&broker)?.replicas.get(&key)
+    }
+
+    /// The size that a new replica will have: that of the leader, or else the largest in the ISR.
+    pub(super) fn size_of(&self, key: Key, partition: &Partition) -> Option<u64> {
+        let size_on = |id: &NodeId| Some(self.replica(*id, key)?.bytes);
+        size_on(&partition.leader).or_else(|| partition.isr.iter().filter_map(size_on).max())
+    }
+}
+
+impl BrokerLoad {
+    fn new(response: CollectLoadResponse) -> BrokerLoad {
+        let bounded = |bytes: i64| bytes.clamp(0, BYTES_MAX).unsigned_abs();
+        let (mut dirs, mut replicas, mut futures) = (Vec::new(), FastMap::default(), FastMap::default());
+        for (dir, load) in response.dirs.into_iter().enumerate() {
+            let mut replica_bytes: u64 = 0;
+            for it in &load.replicas {
+                let (bytes, traffic) = (bounded(it.bytes), [it.bytes_in, it.bytes_out].map(bounded));
+                let replica = Replica { dir, bytes, log_end_offset: it.log_end_offset.max(0), traffic };
+                let logs = if it.is_future { &mut futures } else { &mut replicas };
+                logs.insert((TopicId(it.topic_id), it.partition), replica);
+                replica_bytes = replica_bytes.saturating_add(bytes);
+            }
+            let disk = (load.capacity > 0)
+                .then(|| DiskUse { used: bounded(load.used), capacity: bounded(load.capacity) });
+            dirs.push(Dir {
+                id: load.id,
+                path: load.path,
+                disk,
+                is_cordoned: load.is_cordoned,
+                replica_bytes,
+            });
+        }
+        let latency_us = u64::try_from(response.latency_us).ok();
+        BrokerLoad { window_ms: response.window_ms.max(1), latency_us, dirs, replicas, futures }
+    }
+
+    /// The sum over the log directories, if all are known.
+    pub(super) fn disk(&self) -> Option<DiskUse> {
+        let sum = self.dirs.iter().try_fold(DiskUse { used: 0, capacity: 0 }, |sum, dir| {
+            dir.disk.map(|it| DiskUse { used: sum.used + it.used, capacity: sum.capacity + it.capacity })
+        });
+        sum.filter(|it| it.capacity > 0)
+    }
+
+    pub(super) fn fullest_disk(&self) -> Option<DiskUse> {
+        self.dirs.iter().filter_map(|dir| dir.disk).max_by_key(|disk| percent(*disk))
+    }
+}
+
+pub(super) fn percent(disk: DiskUse) -> u64 {
+    disk.used * 100 / disk.capacity.max(1)
+}

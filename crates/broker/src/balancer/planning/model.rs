@@ -1,0 +1,304 @@
+//! Translates the metadata and the loads into the planner's input, and its plan into proposals.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::demands::Demands;
+use super::running::RunningMove;
+use super::traffic::Traffic;
+use super::{Facts, Key, pause};
+use crate::balance_plan::{
+    self, Cause, Mobility, Obstacle, Placement, PlanBroker, PlanDir, PlanPartition, PlannedMove, Scope,
+};
+use crate::controller::decide::balance::CORDON_KEY;
+use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
+use crate::schema::balance::{BALANCE_KEY, MoveReason, Work};
+use crate::types::{CollectBTree, FastSet, NodeId};
+
+/// The cluster as it will be when the running moves have ended.
+pub(super) struct Model<'a> {
+    pub(super) facts: &'a Facts<'a>,
+    pub(super) demands: &'a Demands,
+    /// The id of each of `brokers`, in order.
+    pub(super) ids: Vec<NodeId>,
+    pub(super) brokers: Vec<PlanBroker>,
+    /// The key and the present state of each of `partitions`.
+    pub(super) states: Vec<(Key, &'a Partition)>,
+    pub(super) partitions: Vec<PlanPartition>,
+}
+
+/// A move that the plan wants.
+pub(super) struct Proposal {
+    /// The position in [`Model::partitions`].
+    pub(super) index: usize,
+    pub(super) to: Vec<NodeId>,
+    /// For a move between log directories, the broker and the position of the target in its load.
+    pub(super) log_dir: Option<(NodeId, usize)>,
+    pub(super) reason: MoveReason,
+    pub(super) goal: String,
+}
+
+#[derive(Default)]
+pub(super) struct Proposals {
+    pub(super) moves: Vec<Proposal>,
+    /// The partitions that only lack the election of their preferred leader.
+    pub(super) elections: Vec<usize>,
+    /// For each goal, the first reason why a part of it is impossible.
+    pub(super) obstacles: BTreeMap<String, String>,
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn new(
+        facts: &'a Facts<'a>,
+        demands: &'a Demands,
+        occupied: &BTreeSet<NodeId>,
+        traffic: &Traffic,
+        running: &[RunningMove],
+    ) -> Model<'a> {
+        let registered = facts.image.brokers();
+        let ids = Vec::from_iter(
+            registered.iter().map(|it| it.id).chain(occupied.iter().copied()).collect_btree::<BTreeSet<_>>(),
+        );
+        let racks =
+            Vec::from_iter(registered.iter().map(|it| it.rack.as_deref()).collect_btree::<BTreeSet<_>>());
+        let brokers = ids.iter().map(|&id| PlanBroker {
+            rack: registered
+                .get(id)
+                .and_then(|it| racks.binary_search(&it.rack.as_deref()).ok())
+                .unwrap_or(racks.len()),
+            placement: placement(facts, demands, id),
+            disk: facts.loads.0.get(&id).and_then(|it| it.disk()),
+        });
+        let (brokers, count) = (brokers.collect(), facts.image.topics().partition_count());
+        let (states, partitions) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut model = Model { facts, demands, ids, brokers, states, partitions };
+        // A move that has just ended counts too: it tells the planner that balancing is in progress, and awaits its election.
+        let mut moving: FastSet<Key> = facts.image.balance_moves().map(|it| it.key()).collect();
+        facts.loads.0.values().for_each(|load| moving.extend(load.futures.keys()));
+        for (number, topic) in facts.image.topics().iter().enumerate() {
+            model.add_topic(number, topic, &racks, traffic, &moving);
+        }
+        running.iter().filter(|it| !it.started.is_between_log_dirs()).for_each(|it| model.anticipate(it));
+        model
+    }
+
+    pub(super) fn position(&self, broker: NodeId) -> usize {
+        self.ids.partition_point(|id| *id < broker)
+    }
+
+    fn add_topic(
+        &mut self,
+        number: usize,
+        topic: &'a Topic,
+        racks: &[Option<&str>],
+        traffic: &Traffic,
+        moving: &FastSet<Key>,
+    ) {
+        let (facts, demands) = (self.facts, self.demands);
+        let settings = facts.image.configs().of(&ConfigResource::topic(topic.name.clone()));
+        let opts_out =
+            settings.get("balance.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
+        let leader_rack =
+            settings.get("balance.leader.rack").and_then(|it| racks.binary_search(&Some(it.trim())).ok());
+        for (index, partition) in topic.iter() {
+            let key = (topic.id, index);
+            let (size, [bytes_in, bytes_out]) = (facts.loads.size_of(key, partition), traffic.of(key));
+            let staying = || partition.replicas.iter().filter(|id| !partition.removing.contains(id));
+            let replicas: Vec<usize> = staying().map(|id| self.position(*id)).collect();
+            let mobility = match size {
+                _ if partition.is_reassigning() || partition.leader == NO_LEADER || moving.contains(&key) => {
+                    Mobility::Fixed
+                }
+                None => Mobility::Fixed,
+                Some(_) if opts_out || pause::is_degraded(facts, demands, partition) => {
+                    Mobility::OnlyRequired
+                }
+                Some(_) => Mobility::Free,
+            };
+            let factor = demands.factors.get(&topic.id).filter(|_| mobility != Mobility::Fixed);
+            let lagging =
+                staying().filter(|id| !partition.isr.contains(id) && !partition.adding.contains(id));
+            self.partitions.push(PlanPartition {
+                topic: number,
+                replication_factor: factor.map_or(replicas.len(), |it| it.0),
+                bytes: size.unwrap_or(0),
+                bytes_in,
+                bytes_out,
+                lagging: lagging.map(|id| self.position(*id)).collect(),
+                replicas,
+                leader_rack,
+                mobility,
+            });
+            self.states.push((key, partition));
+        }
+    }
+
+    /// Counts the space that a running move has yet to take and to free.
+    fn anticipate(&mut self, running: &RunningMove) {
+        let (from, to) = (&running.started.from, &running.started.to);
+        let taken = running.copies.iter().map(|it| (it.broker, it.bytes_left.cast_signed()));
+        let freed = from.iter().filter(|id| !to.contains(id)).map(|id| (*id, -running.bytes.cast_signed()));
+        for (broker, bytes) in taken.chain(freed) {
+            if let Ok(position) = self.ids.binary_search(&broker)
+                && let Some(disk) = &mut self.brokers[position].disk
+            {
+                disk.used = disk.used.saturating_add_signed(bytes);
+            }
+        }
+    }
+
+    pub(super) fn name(&self, index: usize) -> String {
+        let (key, _) = self.states[index];
+        format!("{}-{}", self.facts.topic_name(key), key.1)
+    }
+
+    pub(super) fn propose(&self, scope: Scope) -> Proposals {
+        let plan = balance_plan::plan(&self.brokers, &self.partitions, scope, self.facts.disk_limits);
+        let moves = plan.moves.iter().map(|it| self.proposal(it)).collect();
+        let mut proposals = Proposals { moves, ..Proposals::default() };
+        for &(index, obstacle) in &plan.unplaced {
+            let (name, factor) = (|| self.name(index), self.partitions[index].replication_factor);
+            self.block(&mut proposals, index, || match obstacle {
+                Obstacle::TooFewBrokers if factor > self.partitions[index].replicas.len() => {
+                    format!("too few brokers can take {factor} replicas of {}; add, start or uncordon a broker", name())
+                }
+                Obstacle::TooFewBrokers => format!(
+                    "{} has more replicas than brokers would remain; add, start or uncordon a broker, or remove a replica with \
+                     `ottla topics alter --replication-factor`",
+                    name()
+                ),
+                Obstacle::NoDiskSpace => self.lacks_space(index),
+            });
+        }
+        for (index, (_, state)) in self.states.iter().enumerate().filter(|_| self.demands.requires_moves()) {
+            if state.leader == NO_LEADER {
+                self.block(&mut proposals, index, || {
+                    format!(
+                        "{} is offline, so it cannot be copied; start one of its replicas",
+                        self.name(index)
+                    )
+                });
+            }
+        }
+        if scope == Scope::Balance {
+            let planned: FastSet<usize> = plan.moves.iter().map(|it| it.partition).collect();
+            let is_free = |index: &usize| {
+                self.partitions[*index].mobility == Mobility::Free && !planned.contains(index)
+            };
+            let free: Vec<usize> = (0..self.partitions.len()).filter(is_free).collect();
+            self.ids.iter().for_each(|id| self.propose_dir_moves(*id, &free, &mut proposals.moves));
+            proposals.elections = free.into_iter().filter(|it| needs_election(self.states[*it].1)).collect();
+        }
+        proposals
+    }
+
+    pub(super) fn lacks_space(&self, index: usize) -> String {
+        let percent = self.facts.disk_limits.full;
+        format!(
+            "{} would fill every possible disk above {percent}%; free disk space, add a broker or raise cluster.balance.disk.max.percent",
+            self.name(index)
+        )
+    }
+
+    /// The keys of the goals that need a change of the partition.
+    fn goals_of(&self, index: usize) -> impl Iterator<Item = &String> {
+        let (key, state) = self.states[index];
+        let factor = self.demands.factors.get(&key.0).filter(|it| it.0 != state.replicas.len());
+        state.replicas.iter().filter_map(|id| self.demands.leaving.get(id)).chain(factor.map(|it| &it.1))
+    }
+
+    fn block(&self, proposals: &mut Proposals, index: usize, why: impl Fn() -> String) {
+        for goal in self.goals_of(index) {
+            proposals.obstacles.entry(goal.clone()).or_insert_with(&why);
+        }
+    }
+
+    fn proposal(&self, planned: &PlannedMove) -> Proposal {
+        let (index, to) = (planned.partition, Vec::from_iter(planned.to.iter().map(|it| self.ids[*it])));
+        let from = &self.states[index].1.replicas;
+        let removed = || from.iter().filter(|id| !to.contains(id));
+        let drain = removed().find_map(|id| self.demands.leaving.get(id));
+        let factor = self.demands.factors.get(&self.states[index].0.0).filter(|_| to.len() != from.len());
+        let (reason, goal) = match (drain, factor, planned.cause) {
+            (Some(goal), ..) => (MoveReason::Drain, goal.as_str()),
+            (None, Some((_, goal)), _) => (MoveReason::ReplicationFactor, goal.as_str()),
+            _ if removed().any(|id| self.demands.lost.contains(id)) => (MoveReason::Replace, BALANCE_KEY),
+            _ if removed().next().is_none() => (MoveReason::Leader, BALANCE_KEY),
+            (.., Cause::Racks) => (MoveReason::Racks, BALANCE_KEY),
+            (.., Cause::Disk) => (MoveReason::Disk, BALANCE_KEY),
+            _ => (MoveReason::Spread, BALANCE_KEY),
+        };
+        Proposal { index, goal: goal.to_owned(), to, log_dir: None, reason }
+    }
+
+    /// Plans only while nothing moves between the broker's log directories, because a copy takes space on both.
+    fn propose_dir_moves(&self, broker: NodeId, free: &[usize], moves: &mut Vec<Proposal>) {
+        let limits = self.facts.disk_limits;
+        let Some(load) = self.facts.loads.0.get(&broker).filter(|it| {
+            it.dirs.len() > 1
+                && it.futures.is_empty()
+                && it.fullest_disk().is_some_and(|it| it.exceeds(limits.nearly_full))
+        }) else {
+            return;
+        };
+        let dirs = load
+            .dirs
+            .iter()
+            .map(|it| Some(PlanDir { disk: it.disk?, is_cordoned: it.is_cordoned, replicas: Vec::new() }));
+        let Some(mut dirs) = dirs.collect::<Option<Vec<_>>>() else { return };
+        let mut indexes = vec![Vec::new(); dirs.len()];
+        for &index in free {
+            let (key, state) = self.states[index];
+            // The metadata names no directory below metadata.version 3.7-IV2, and a cancellation needs it.
+            if let Some(replica) =
+                load.replicas.get(&key).filter(|it| state.directory_of(broker) == Some(load.dirs[it.dir].id))
+            {
+                dirs[replica.dir].replicas.push(replica.bytes);
+                indexes[replica.dir].push(index);
+            }
+        }
+        moves.extend(balance_plan::plan_dirs(&dirs, limits).into_iter().map(|it| {
+            let index = indexes[it.from][it.replica];
+            let (to, goal) = (self.states[index].1.replicas.to_vec(), BALANCE_KEY.to_owned());
+            Proposal { index, to, log_dir: Some((broker, it.to)), reason: MoveReason::Disk, goal }
+        }));
+    }
+
+    /// The brokers that would write a copy.
+    pub(super) fn destinations(&self, proposal: &Proposal) -> Vec<NodeId> {
+        let added = proposal.to.iter().copied().filter(|id| !self.states[proposal.index].1.is_on(*id));
+        added.chain(proposal.log_dir.map(|it| it.0)).collect()
+    }
+
+    pub(super) fn add_work(&self, work: &mut Work, proposal: &Proposal) {
+        let is_leader_move = proposal.reason == MoveReason::Leader;
+        work.leaders += usize::from(is_leader_move);
+        work.partitions += usize::from(!is_leader_move);
+        work.bytes += self.partitions[proposal.index].bytes * self.destinations(proposal).len() as u64;
+    }
+}
+
+pub(super) fn needs_election(partition: &Partition) -> bool {
+    partition.leader != partition.preferred_leader() && partition.isr.contains(&partition.preferred_leader())
+}
+
+/// True from the moment that the cordon is in the metadata, before the broker has confirmed it.
+pub(super) fn is_cordoned(facts: &Facts<'_>, id: NodeId) -> bool {
+    facts.image.brokers().get(id).is_some_and(|it| it.is_cordoned())
+        || facts
+            .image
+            .configs()
+            .of(&ConfigResource::broker(id))
+            .get(CORDON_KEY)
+            .is_some_and(|it| it.trim() == "*")
+        || facts.loads.0.get(&id).is_some_and(|load| load.dirs.iter().all(|dir| dir.is_cordoned))
+}
+
+fn placement(facts: &Facts<'_>, demands: &Demands, id: NodeId) -> Placement {
+    if demands.is_emptied(id) {
+        Placement::Drained
+    } else if !facts.image.is_active(id) || !facts.loads.0.contains_key(&id) || is_cordoned(facts, id) {
+        Placement::Cordoned
+    } else {
+        Placement::Open
+    }
+}

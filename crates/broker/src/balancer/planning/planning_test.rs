@@ -1,0 +1,253 @@
+//! Tests of the rounds, on a cluster whose metadata and loads are scripted.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::{Facts, Loads, Planner, Settings};
+use crate::metadata::balance::{FEATURE, goal_record, move_record};
+use crate::metadata::deleted_topics::config_record;
+use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage};
+use crate::schema::balance::{BalanceMode, BalanceStatus, Goal, MoveReason, Objective, RoundSteps};
+use crate::schema::messages::balance::{CollectLoadResponse, DirLoad, ReplicaLoad};
+use crate::schema::metadata::{
+    BrokerFeature, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+};
+use crate::types::{Ms, NodeId};
+
+const GIB: i64 = 1 << 30;
+const TOPIC_ID: Uuid = Uuid::from_u128(1000);
+const INTERVAL_MS: Ms = 30_000;
+
+/// Brokers 1 to 3 have twelve partitions of 1 GiB with two replicas. Broker 4 is empty.
+struct Cluster {
+    image: MetadataImage,
+    planner: Planner,
+    settings: Settings,
+    now: Ms,
+    /// The used bytes of each disk of 100 GiB, apart from the replicas.
+    other_files: BTreeMap<NodeId, i64>,
+    silent: Option<NodeId>,
+}
+
+impl Cluster {
+    fn new(mode: BalanceMode) -> Cluster {
+        let settings =
+            Settings { mode, interval_ms: INTERVAL_MS, replace_after_ms: None, disk_max_percent: 80 };
+        let (image, planner) = (MetadataImage::empty(), Planner::default());
+        let mut cluster =
+            Cluster { image, planner, settings, now: 0, other_files: BTreeMap::new(), silent: None };
+        (1..=4).for_each(|id| cluster.register(id, false));
+        cluster.apply(TopicRecord { name: "t".into(), topic_id: TOPIC_ID });
+        for partition_id in 0..12 {
+            let replicas = vec![1 + partition_id % 3, 1 + (partition_id + 1) % 3];
+            let (leader, isr, directories) = (replicas[0], replicas.clone(), vec![Uuid::nil(); 2]);
+            let defaults = PartitionRecord::default();
+            cluster.apply(PartitionRecord {
+                partition_id,
+                topic_id: TOPIC_ID,
+                replicas,
+                isr,
+                leader,
+                directories,
+                ..defaults
+            });
+        }
+        cluster
+    }
+
+    fn apply(&mut self, record: impl Into<MetadataRecord>) {
+        self.image.apply(&record.into(), &mut MetadataDelta::default()).unwrap();
+        self.image.set_position(self.image.offset() + 1, 1);
+        self.planner.note_brokers(&self.image, self.now);
+    }
+
+    fn register(&mut self, broker_id: NodeId, fenced: bool) {
+        let features =
+            vec![BrokerFeature { name: FEATURE.into(), min_supported_version: 0, max_supported_version: 1 }];
+        let broker_epoch = self.image.offset() + 1;
+        self.apply(RegisterBrokerRecord { broker_id, broker_epoch, features, fenced, ..Default::default() });
+    }
+
+    fn state(&mut self, objective: Objective) {
+        self.apply(goal_record(&Goal {
+            objective,
+            topic_id: None,
+            throttle: None,
+            stated_at: 0,
+            cancelled: None,
+        }));
+    }
+
+    fn reassign(&mut self, partition_id: i32, to: &[NodeId]) {
+        let from = self.image.topics().partition("t", partition_id).unwrap().replicas.clone();
+        let removing: Vec<NodeId> = from.iter().copied().filter(|id| !to.contains(id)).collect();
+        let replicas = [to, &removing].concat();
+        self.apply(PartitionChangeRecord {
+            partition_id,
+            topic_id: TOPIC_ID,
+            directories: Some(vec![Uuid::nil(); replicas.len()]),
+            replicas: Some(replicas),
+            adding_replicas: Some(to.iter().copied().filter(|id| !from.contains(id)).collect()),
+            removing_replicas: Some(removing),
+            ..PartitionChangeRecord::default()
+        });
+    }
+
+    /// New replicas copy nothing.
+    fn load(&self, id: NodeId) -> CollectLoadResponse {
+        let partitions = self.image.topics().get("t").unwrap().iter().filter(|(_, it)| it.is_on(id));
+        let replicas = Vec::from_iter(partitions.map(|(partition, it)| {
+            let bytes = if it.adding.contains(&id) { 0 } else { GIB };
+            ReplicaLoad {
+                topic_id: TOPIC_ID,
+                partition,
+                bytes,
+                log_end_offset: bytes,
+                ..ReplicaLoad::default()
+            }
+        }));
+        let used = replicas.iter().map(|it| it.bytes).sum::<i64>() + self.other_files.get(&id).unwrap_or(&0);
+        let dirs = vec![DirLoad { capacity: 100 * GIB, used, replicas, ..DirLoad::default() }];
+        CollectLoadResponse { window_ms: INTERVAL_MS, dirs, ..CollectLoadResponse::default() }
+    }
+
+    /// Runs a round after `intervals`, and starts its moves.
+    fn round(&mut self, intervals: Ms) -> (RoundSteps, BalanceStatus) {
+        self.now += intervals * INTERVAL_MS;
+        let asked = self.planner.requests(&self.image, &self.settings, self.now).into_keys();
+        let loads = Loads::new(asked.filter(|id| self.silent != Some(*id)).map(|id| (id, self.load(id))));
+        let (steps, status) =
+            self.planner.round(&Facts::new(&self.image, &loads, self.settings, &[], self.now));
+        for (started, _) in &steps.started {
+            self.reassign(started.partition, &started.to);
+            if started.reason != MoveReason::Leader {
+                self.apply(move_record(started));
+            }
+        }
+        (steps, status)
+    }
+}
+
+fn copies(steps: &RoundSteps) -> Vec<NodeId> {
+    steps.started.iter().flat_map(|(it, _)| it.destinations()).collect()
+}
+
+#[test]
+fn advice_moves_nothing_and_names_the_gain() {
+    let (steps, status) = Cluster::new(BalanceMode::Advise).round(20);
+    let advice = status.advice.unwrap();
+    assert!(steps.is_empty());
+    assert_eq!((advice.work.partitions, advice.work.bytes), (6, 6 << 30));
+    assert!(status.imbalance.bytes > 1.3 && advice.imbalance_after.bytes == 1.0);
+    assert_eq!(Cluster::new(BalanceMode::Off).round(20).1.advice, None);
+}
+
+#[test]
+fn a_round_starts_only_a_few_moves_and_a_stalled_one_frees_its_slot() {
+    let mut cluster = Cluster::new(BalanceMode::On);
+    assert_eq!(copies(&cluster.round(10).0), [4; 4]);
+    let (steps, status) = cluster.round(1);
+    assert!(copies(&steps).is_empty() && status.moves.iter().all(|it| it.stall.is_none()));
+    assert_eq!((status.remaining.partitions, status.remaining.bytes), (6, 6 << 30));
+    let (steps, status) = cluster.round(10);
+    assert!(
+        status.moves.iter().all(|it| it.stall.as_ref().is_some_and(|why| why.contains("does not catch up")))
+    );
+    assert_eq!(copies(&steps), [4; 2]);
+}
+
+#[test]
+fn continuous_balancing_pauses_and_says_why() {
+    let shrunk =
+        PartitionChangeRecord { topic_id: TOPIC_ID, isr: Some(vec![1]), ..PartitionChangeRecord::default() };
+    let causes: [(&str, &dyn Fn(&mut Cluster)); 5] = [
+        ("broker 3 is offline", &|it| it.register(3, true)),
+        ("a broker has recently started", &|it| it.register(3, false)),
+        ("broker 2 does not report", &|it| it.silent = Some(2)),
+        ("an operator's reassignment of t-0", &|it| it.reassign(0, &[1, 3])),
+        ("t-0 is under-replicated", &|it| it.apply(shrunk.clone())),
+    ];
+    for (why, cause) in causes {
+        let mut cluster = Cluster::new(BalanceMode::On);
+        cluster.now = 20 * INTERVAL_MS;
+        cause(&mut cluster);
+        let (steps, status) = cluster.round(1);
+        assert!(
+            steps.is_empty() && status.paused.as_ref().is_some_and(|it| it.starts_with(why)),
+            "{why}: {status:?}"
+        );
+    }
+}
+
+#[test]
+fn turning_the_mode_off_cancels_its_moves() {
+    let mut cluster = Cluster::new(BalanceMode::On);
+    cluster.round(10);
+    cluster.settings.mode = BalanceMode::Advise;
+    let (steps, _) = cluster.round(1);
+    assert!(steps.cancelled.len() == 4 && steps.started.is_empty());
+}
+
+#[test]
+fn a_topic_opts_out_of_balancing_but_not_of_a_drain() {
+    let mut cluster = Cluster::new(BalanceMode::On);
+    cluster.apply(config_record(&ConfigResource::topic("t"), "balance.enable", Some("false")));
+    assert!(cluster.round(10).0.is_empty());
+    cluster.state(Objective::Drain { broker: 3 });
+    let (steps, _) = cluster.round(1);
+    assert!(!steps.started.is_empty());
+    assert!(steps.started.iter().all(|(it, _)| it.reason == MoveReason::Drain && !it.to.contains(&3)));
+}
+
+#[test]
+fn a_drain_fills_no_disk_and_says_what_it_waits_for() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.other_files = BTreeMap::from([(1, 82 * GIB), (2, 82 * GIB), (4, 88 * GIB)]);
+    cluster.state(Objective::Drain { broker: 3 });
+    let (steps, status) = cluster.round(1);
+    assert_eq!(copies(&steps), [4; 2]);
+    assert!(status.goals[0].blocked.as_ref().is_some_and(|it| it.contains("would fill every possible disk")));
+    assert!(!status.goals[0].is_stalled && cluster.round(10).1.goals[0].is_stalled);
+    cluster.other_files.insert(4, 95 * GIB);
+    assert_eq!(cluster.round(1).0.cancelled.len(), 2, "the destination has filled up otherwise");
+}
+
+#[test]
+fn an_offline_broker_is_replaced_only_after_the_configured_time() {
+    let mut cluster = Cluster::new(BalanceMode::Advise);
+    cluster.settings.replace_after_ms = Some(5 * INTERVAL_MS);
+    cluster.register(3, true);
+    for (partition_id, isr) in
+        (0..12).filter_map(|index| Some((index, [None, Some(2), Some(1)][index as usize % 3]?)))
+    {
+        let defaults = PartitionChangeRecord::default();
+        cluster.apply(PartitionChangeRecord {
+            partition_id,
+            topic_id: TOPIC_ID,
+            leader: isr,
+            isr: Some(vec![isr]),
+            ..defaults
+        });
+    }
+    assert!(cluster.round(4).0.is_empty());
+    let (steps, _) = cluster.round(1);
+    assert!(!steps.started.is_empty());
+    assert!(
+        steps
+            .started
+            .iter()
+            .all(|(it, _)| it.reason == MoveReason::Replace && it.to.len() == 2 && !it.to.contains(&3))
+    );
+}
+
+#[test]
+fn a_goal_to_balance_does_not_finish_while_a_broker_is_silent() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.apply(config_record(&ConfigResource::topic("t"), "balance.enable", Some("false")));
+    cluster.state(Objective::Balance);
+    cluster.silent = Some(4);
+    assert!(cluster.round(1).0.finished.is_empty());
+    cluster.silent = None;
+    assert_eq!(cluster.round(1).0.finished.len(), 1);
+}

@@ -1,0 +1,114 @@
+//! The plan for objectives that an operator is about to state, or the reason why they cannot be reached.
+
+use std::collections::BTreeSet;
+
+use super::demands::Demands;
+use super::model::{Model, is_cordoned};
+use super::running::RunningMove;
+use super::traffic::Traffic;
+use super::{Facts, pause, status};
+use crate::balance_plan::Scope;
+use crate::controller::ApiError;
+use crate::controller::decide::balance::{new_goal, occupied_brokers};
+use crate::schema::balance::{BALANCE_KEY, BalanceMode, BalancePreview, Objective, PreviewMove};
+use crate::telemetry::text::id_list;
+use crate::types::{CollectBTree, ErrorCode, NodeId};
+
+pub(super) fn preview(
+    facts: &Facts<'_>,
+    traffic: &Traffic,
+    running: &[RunningMove],
+    objectives: &[Objective],
+) -> Result<BalancePreview, ApiError> {
+    if !facts.old_nodes.is_empty() {
+        let why =
+            format!("Balancing in the cluster waits for the upgrade of nodes {}", id_list(facts.old_nodes));
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
+    }
+    let occupied = occupied_brokers(facts.image);
+    let stated =
+        objectives.iter().map(|it| new_goal(facts.image, &occupied, it)).collect::<Result<Vec<_>, _>>()?;
+    let keys: BTreeSet<String> = objectives.iter().map(Objective::key).collect_btree();
+    let demands = Demands::new(facts, facts.image.balance_goals().chain(stated), BTreeSet::new());
+    let (balances, mut notes) = (keys.contains(BALANCE_KEY), Vec::new());
+    let offline = pause::offline_brokers(facts, &demands, &occupied);
+    if let Some(id) = offline.first().filter(|_| balances) {
+        let all = offline.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        return Err(rejected(&format!(
+            "broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
+        )));
+    }
+    if let Some(why) = pause::partial_racks(facts, &demands) {
+        // A drain may be urgent.
+        if objectives.iter().any(|it| it.leaving_broker().is_none()) {
+            return Err(rejected(&why));
+        }
+        notes.push(format!("{}.", sentence(&why)));
+    }
+    let model = Model::new(facts, &demands, &occupied, traffic, running);
+    let mut proposals = model.propose(if balances { Scope::Balance } else { Scope::Place });
+    let obstacle = keys.iter().find_map(|key| proposals.obstacles.get(key));
+    match (pause::silent_broker(facts), obstacle) {
+        // The broker may just have started or failed, so the client tries again.
+        (Some(why), _) if balances || obstacle.is_some() => {
+            return Err(ApiError::new(ErrorCode::RequestTimedOut, sentence(&why)));
+        }
+        (_, Some(why)) => return Err(rejected(why)),
+        (silent, None) => {
+            notes.extend(silent.map(|why| format!("{}, and gets no replicas meanwhile.", sentence(&why))))
+        }
+    }
+    notes.extend(
+        pause::foreign_reassignment(facts)
+            .map(|why| format!("{}. The moves start after it.", sentence(&why))),
+    );
+    notes.extend(cordon_notes(facts, &demands, objectives));
+    proposals.moves.retain(|it| keys.contains(&it.goal));
+    let mut preview = BalancePreview { moves: Vec::new(), work: status::work(&model, &proposals), notes };
+    for running in running.iter().filter(|it| keys.contains(&it.started.goal)) {
+        let it = status::move_status(facts, running);
+        (preview.work.partitions, preview.work.bytes) =
+            (preview.work.partitions + 1, preview.work.bytes + running.bytes_left());
+        let (topic, partition, log_dir, reason) = (it.topic, it.partition, it.log_dir, it.reason);
+        preview.moves.push(PreviewMove { topic, partition, from: it.from, to: it.to, log_dir, reason });
+    }
+    proposals.moves.sort_by_key(|it| it.index);
+    preview.moves.extend(proposals.moves.into_iter().map(|it| {
+        let (key, state) = model.states[it.index];
+        let log_dir = it.log_dir.map(|(id, dir)| (id, facts.loads.0[&id].dirs[dir].path.clone()));
+        let (topic, from) = (facts.topic_name(key).to_owned(), state.replicas.to_vec());
+        PreviewMove { topic, partition: key.1, from, to: it.to, log_dir, reason: it.reason }
+    }));
+    Ok(preview)
+}
+
+fn cordon_notes(facts: &Facts<'_>, demands: &Demands, objectives: &[Objective]) -> Vec<String> {
+    let uncordon = |id| format!("`ottla configs delete --broker {id} cordoned.log.dirs`");
+    let mut notes = Vec::new();
+    for id in facts.loads.0.keys().copied().filter(|id| is_cordoned(facts, *id) && !demands.is_emptied(*id)) {
+        notes.push(format!("Broker {id} is cordoned and gets no replicas. To use it, run {}", uncordon(id)));
+    }
+    for objective in objectives.iter().filter(|_| facts.settings.mode == BalanceMode::On) {
+        if let Objective::Drain { broker } = objective {
+            notes.push(match facts.can_cordon() {
+                true => format!("Broker {broker} will be cordoned, so that it stays empty. To use it again, run {}", uncordon(*broker)),
+                false => format!("Cordons need metadata.version 4.3-IV0, so cluster.balance.mode=on will fill broker {broker} again."),
+            });
+        }
+    }
+    notes
+}
+
+fn rejected(clause: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidReplicaAssignment, sentence(clause))
+}
+
+/// Capitalises a clause, unless it begins with the name of a partition.
+fn sentence(clause: &str) -> String {
+    match clause.split_once(' ') {
+        Some((word, rest)) if word.bytes().all(|it| it.is_ascii_lowercase()) && !word.is_empty() => {
+            format!("{}{} {rest}", word[..1].to_ascii_uppercase(), &word[1..])
+        }
+        _ => clause.to_owned(),
+    }
+}

@@ -1,0 +1,206 @@
+//! The moves that are running: how far each is, whether it has ended or stalled, and whether it must be cancelled.
+
+use std::collections::BTreeMap;
+
+use super::demands::Demands;
+use super::loads::Replica;
+use super::traffic::Traffic;
+use super::{Facts, Key};
+use crate::balance_plan::SMALL_REPLICA_BYTES;
+use crate::metadata::{NO_LEADER, Partition};
+use crate::schema::balance::StartedMove;
+use crate::types::{Ms, NodeId, Offset, uuid_from_base64};
+
+/// A move in one round.
+pub(super) struct RunningMove {
+    pub(super) started: StartedMove,
+    pub(super) source: NodeId,
+    /// The size of one complete copy.
+    pub(super) bytes: u64,
+    pub(super) copies: Vec<NewCopy>,
+    pub(super) stall: Option<String>,
+}
+
+pub(super) struct NewCopy {
+    pub(super) broker: NodeId,
+    /// The position of its log directory in the broker's load, if that is known.
+    pub(super) dir: Option<usize>,
+    pub(super) bytes_left: u64,
+    /// The records that it lacks, if both logs have been measured.
+    lag: Option<Offset>,
+}
+
+impl RunningMove {
+    pub(super) fn bytes_left(&self) -> u64 {
+        self.copies.iter().map(|it| it.bytes_left).sum()
+    }
+
+    pub(super) fn bytes_to_copy(&self) -> u64 {
+        self.bytes * self.copies.len() as u64
+    }
+}
+
+/// The marks of the metadata, sorted by their state.
+#[derive(Default)]
+pub(super) struct Moves {
+    /// Includes the moves that are being cancelled.
+    pub(super) running: Vec<RunningMove>,
+    pub(super) ended: Vec<StartedMove>,
+    pub(super) to_cancel: Vec<Key>,
+    /// The bytes that were copied since the last round.
+    pub(super) copied_bytes: u64,
+}
+
+/// What is remembered of a move between rounds.
+struct Progress {
+    bytes_left: u64,
+    /// The lag is compared only from time to time, because it also falls briefly in a copy that never catches up.
+    checked: (Ms, Option<Offset>),
+    advanced_at: Ms,
+}
+
+#[derive(Default)]
+pub(super) struct MoveTracker(BTreeMap<Key, Progress>);
+
+impl MoveTracker {
+    /// `offline_since` has the brokers that are not active.
+    pub(super) fn update(
+        &mut self,
+        facts: &Facts<'_>,
+        demands: &Demands,
+        traffic: &Traffic,
+        offline_since: &BTreeMap<NodeId, Ms>,
+    ) -> Moves {
+        let (mut moves, mut known) = (Moves::default(), std::mem::take(&mut self.0));
+        for started in facts.image.balance_moves() {
+            let (key, before) = (started.key(), known.remove(&started.key()));
+            let Some((_, partition)) = facts.partition(key).filter(|(_, it)| is_running(facts, &started, it))
+            else {
+                moves.copied_bytes += before.map_or(0, |it| it.bytes_left);
+                moves.ended.push(started);
+                continue;
+            };
+            let mut running = measure(facts, started, partition);
+            let (bytes_left, lag) =
+                (running.bytes_left(), running.copies.iter().map(|it| it.lag).sum::<Option<Offset>>());
+            let first = Progress {
+                bytes_left: running.bytes_to_copy(),
+                checked: (facts.now, lag),
+                advanced_at: facts.now,
+            };
+            let mut progress = before.unwrap_or(first);
+            moves.copied_bytes +=
+                std::mem::replace(&mut progress.bytes_left, bytes_left).saturating_sub(bytes_left);
+            if facts.now - progress.checked.0 >= facts.settings.stall_ms() / 4 {
+                if lag.is_some_and(|lag| progress.checked.1.is_none_or(|before| lag < before)) {
+                    progress.advanced_at = facts.now;
+                }
+                progress.checked = (facts.now, lag);
+            }
+            let is_overdue = facts.now - progress.advanced_at >= facts.settings.stall_ms();
+            running.stall = outage(facts, &running, partition).or_else(|| {
+                is_overdue
+                    .then(|| slowness(facts, &running, partition, demands.cap_of(&running.started), traffic))
+            });
+            let is_abandoned = |copy: &NewCopy| {
+                demands.is_emptied(copy.broker)
+                    || offline_since
+                        .get(&copy.broker)
+                        .is_some_and(|at| facts.now - at >= facts.settings.stall_ms())
+                    || (copy.bytes_left >= SMALL_REPLICA_BYTES && is_full(facts, copy))
+            };
+            if !demands.still_wants(&running.started)
+                || running.copies.iter().any(is_abandoned)
+                || (is_overdue && running.started.is_between_log_dirs())
+            {
+                moves.to_cancel.push(key);
+            }
+            self.0.insert(key, progress);
+            moves.running.push(running);
+        }
+        moves
+    }
+}
+
+/// The position of the log directory that a move has chosen on `broker`.
+pub(super) fn target_dir(facts: &Facts<'_>, started: &StartedMove, broker: NodeId) -> Option<usize> {
+    let id = uuid_from_base64(started.log_dirs.get(&broker)?)?;
+    facts.loads.0.get(&broker)?.dirs.iter().position(|dir| dir.id == id)
+}
+
+fn is_running(facts: &Facts<'_>, started: &StartedMove, partition: &Partition) -> bool {
+    if !started.is_between_log_dirs() {
+        return partition.is_reassigning();
+    }
+    let has_arrived = |id| {
+        let dir = facts.loads.replica(id, started.key()).map(|it| it.dir);
+        dir.is_some() && dir == target_dir(facts, started, id)
+    };
+    started.destinations().any(|id| partition.is_on(id) && !has_arrived(id))
+}
+
+fn measure(facts: &Facts<'_>, started: StartedMove, partition: &Partition) -> RunningMove {
+    let (key, is_local) = (started.key(), started.is_between_log_dirs());
+    let source = started.destinations().next().filter(|_| is_local).unwrap_or(partition.leader);
+    let original = facts.loads.replica(source, key);
+    let bytes = original.map(|it| it.bytes).or_else(|| facts.loads.size_of(key, partition)).unwrap_or(0);
+    let copies = started.destinations().map(|broker| {
+        let load = facts.loads.0.get(&broker);
+        let copy: Option<&Replica> =
+            load.and_then(|it| if is_local { &it.futures } else { &it.replicas }.get(&key));
+        let only_dir = load.filter(|it| it.dirs.len() == 1).map(|_| 0);
+        let dir = copy.map(|it| it.dir).or_else(|| target_dir(facts, &started, broker)).or(only_dir);
+        if !is_local && partition.isr.contains(&broker) {
+            return NewCopy { broker, dir, bytes_left: 0, lag: Some(0) };
+        }
+        let lag =
+            original.zip(copy).map(|(original, copy)| (original.log_end_offset - copy.log_end_offset).max(0));
+        NewCopy { broker, dir, bytes_left: bytes.saturating_sub(copy.map_or(0, |it| it.bytes)), lag }
+    });
+    RunningMove { source, bytes, copies: copies.collect(), stall: None, started }
+}
+
+fn is_full(facts: &Facts<'_>, copy: &NewCopy) -> bool {
+    let disk = copy.dir.and_then(|dir| facts.loads.0.get(&copy.broker)?.dirs[dir].disk);
+    disk.is_some_and(|disk| disk.exceeds(facts.disk_limits.full))
+}
+
+/// A cause that stops a move at once.
+fn outage(facts: &Facts<'_>, running: &RunningMove, partition: &Partition) -> Option<String> {
+    if let Some(copy) = running.copies.iter().find(|it| !facts.image.is_active(it.broker)) {
+        return Some(format!("its destination, broker {}, is offline", copy.broker));
+    }
+    (partition.leader == NO_LEADER).then(|| "the partition has no leader".to_owned())
+}
+
+/// The most likely reason why a move makes no progress.
+fn slowness(
+    facts: &Facts<'_>,
+    running: &RunningMove,
+    partition: &Partition,
+    cap: Option<u64>,
+    traffic: &Traffic,
+) -> String {
+    let started = &running.started;
+    let is_behind = |it: &&NewCopy| started.is_between_log_dirs() || !partition.isr.contains(&it.broker);
+    let Some(copy) = running.copies.iter().find(is_behind) else {
+        return match started.to.iter().find(|id| !partition.isr.contains(id)) {
+            Some(id) => format!("the replica on broker {id} stays, but is not in the ISR"),
+            None => {
+                format!("the leader, broker {}, is still verifying the copy that stays", partition.leader)
+            }
+        };
+    };
+    let (broker, [write_rate, _]) = (copy.broker, traffic.of(started.key()));
+    match cap {
+        _ if is_full(facts, copy) => format!("the disk of broker {broker} is full"),
+        _ if copy.lag.is_none() => {
+            format!("broker {} or broker {broker} does not report its log", running.source)
+        }
+        Some(cap) if write_rate > 0 => format!(
+            "the copy on broker {broker} does not catch up with the producers; all moves of a broker share the --throttle of {cap} \
+             bytes/s, so run the command again with a higher one"
+        ),
+        _ => format!("the copy on broker {broker} does not catch up with broker {}", running.source),
+    }
+}

@@ -1,0 +1,212 @@
+//! Measures how uneven the brokers are, and what a move gains.
+//!
+//! Unevenness is one number: the sum of the brokers' squared loads, over each kind of load, for the cluster and for each topic. Every
+//! optional move lowers it by more than the noise of the measurements could explain, so the moves end and none is reversed.
+
+use std::array::from_fn;
+use std::ops::Range;
+
+use super::{PlanPartition, SMALL_REPLICA_BYTES};
+
+/// Replicas, bytes, traffic, leaders, and the bytes of the leaders. The values are whole numbers, so sums have no rounding errors.
+pub(super) type Load = [f64; KINDS];
+const KINDS: usize = 5;
+const REPLICAS: usize = 0;
+const BYTES: usize = 1;
+/// Only the first kinds justify copying a replica.
+const COPIED_KINDS: usize = 3;
+
+/// Counts matter little, except for idle partitions, which have no other load.
+const IMPORTANCE: Load = [0.03, 1.0, 2.0, 0.06, 0.05];
+/// The importance of a topic's own spread, relative to that of the cluster.
+const TOPIC_IMPORTANCE: f64 = 0.35;
+/// The share by which a broker's load may be wrong.
+const NOISE: Load = [0.001, 0.015, 0.04, 0.001, 0.02];
+/// How much caution adds to the noise.
+const CAUTION: Load = [0.5, 0.7, 1.0, 0.5, 0.7];
+/// A smaller difference between two brokers is no reason for a move. Bytes are in KiB.
+const NEGLIGIBLE: Load = [0.0, 1024.0, 32.0 * 1024.0, 0.0, 1024.0];
+/// A kind of load loses importance if its mean is below this multiple of `NEGLIGIBLE`.
+const SIGNIFICANT: f64 = 16.0;
+/// The price of copying bytes that need not move for their own sake. It limits the copies that only exchange load.
+const TOLL: f64 = 0.35;
+/// Bytes need to move from a broker above the mean to one below it, or if two brokers differ by this share in the cluster or the topic.
+const WIDE_GAPS: [f64; 2] = [0.15, 0.5];
+/// Sizes and rates come from brokers. This limit keeps their sums exact.
+const WEIGHT_MAX: u64 = 1 << 36;
+
+/// The load that a broker bears for a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Follower,
+    Leader,
+    /// What the leader bears beyond a follower.
+    Leadership,
+}
+
+impl Role {
+    pub(super) fn at(position: usize) -> Role {
+        if position == 0 { Role::Leader } else { Role::Follower }
+    }
+
+    #[inline]
+    pub(super) fn weight(self, partition: &PlanPartition) -> Load {
+        let kib = if partition.bytes < SMALL_REPLICA_BYTES { 0 } else { partition.bytes >> 10 };
+        let [kib, bytes_in, bytes_out] =
+            [kib, partition.bytes_in, partition.bytes_out].map(|it| it.min(WEIGHT_MAX) as i64 as f64);
+        match self {
+            Role::Follower => [1.0, kib, bytes_in, 0.0, 0.0],
+            Role::Leader => [1.0, kib, 2.0 * bytes_in + bytes_out, 1.0, kib],
+            Role::Leadership => [0.0, 0.0, bytes_in + bytes_out, 1.0, kib],
+        }
+    }
+}
+
+/// The loads of the brokers from all partitions, or from those of one topic.
+#[derive(Clone)]
+struct Table {
+    rows: Vec<Load>,
+    /// Converts the product of a weight and a load into unevenness.
+    scale: Load,
+    /// The bytes of a broker in an even assignment.
+    fair_kib: f64,
+}
+
+struct Topic {
+    /// The rows that are not empty, while another topic is selected.
+    rows: Vec<(usize, Load)>,
+    scale: Load,
+    fair_kib: f64,
+}
+
+pub(super) struct Loads {
+    cluster: Table,
+    /// One table serves all topics, because a table for each would take brokers times topics in memory.
+    topic: Table,
+    topics: Vec<Topic>,
+    selected: Option<usize>,
+}
+
+impl Loads {
+    /// Empty loads, with the scales for `topics`, which are ranges of `partitions`, on `sharing` of the `brokers`.
+    pub(super) fn new(
+        brokers: usize,
+        sharing: usize,
+        partitions: &[PlanPartition],
+        topics: &[Range<usize>],
+    ) -> Loads {
+        let mean = |total: Load| total.map(|it| it / sharing.max(1) as f64);
+        let significant = |load: Load| from_fn(|k| load[k].max(SIGNIFICANT * NEGLIGIBLE[k]).max(1.0));
+        let cluster_mean: Load = significant(mean(total_and_largest(partitions).0));
+        let topics = topics.iter().map(|range| {
+            let (total, largest) = total_and_largest(&partitions[range.clone()]);
+            // No assignment takes every broker below the largest replica.
+            let fair: Load = significant(from_fn(|k| mean(total)[k].max(largest[k])));
+            let scale = from_fn(|k| TOPIC_IMPORTANCE * IMPORTANCE[k] / (cluster_mean[k] * fair[k]));
+            Topic { rows: Vec::new(), scale, fair_kib: fair[BYTES] }
+        });
+        let scale = from_fn(|k| IMPORTANCE[k] / (cluster_mean[k] * cluster_mean[k]));
+        let cluster = Table { rows: vec![[0.0; KINDS]; brokers], scale, fair_kib: cluster_mean[BYTES] };
+        Loads { topic: cluster.clone(), cluster, topics: topics.collect(), selected: None }
+    }
+
+    /// The other methods apply to the partitions of the selected topic.
+    pub(super) fn select(&mut self, topic: usize) {
+        match self.selected.replace(topic) {
+            Some(last) if last == topic => return,
+            Some(last) => self.topics[last].rows.retain_mut(|(broker, row)| {
+                *row = std::mem::take(&mut self.topic.rows[*broker]);
+                row[REPLICAS] > 0.0
+            }),
+            None => {}
+        }
+        let Topic { rows, scale, fair_kib } = &self.topics[topic];
+        rows.iter().for_each(|&(broker, row)| self.topic.rows[broker] = row);
+        (self.topic.scale, self.topic.fair_kib) = (*scale, *fair_kib);
+    }
+
+    /// Adds the load of `partition` on `replicas` if `sign` is 1, and removes it if `sign` is -1.
+    pub(super) fn count(&mut self, partition: &PlanPartition, replicas: &[usize], sign: f64) {
+        let listed = &mut self.topics[self.selected.expect("a topic is selected")].rows;
+        for (position, &broker) in replicas.iter().enumerate() {
+            if self.topic.rows[broker][REPLICAS] == 0.0 && listed.iter().all(|it| it.0 != broker) {
+                listed.push((broker, [0.0; KINDS]));
+            }
+            let weight = Role::at(position).weight(partition);
+            for table in [&mut self.cluster, &mut self.topic] {
+                table.rows[broker] = from_fn(|k| table.rows[broker][k] + sign * weight[k]);
+            }
+        }
+    }
+
+    /// Values the move of a role. `caution` is a share of each load that is added to its noise.
+    #[inline]
+    pub(super) fn offer(&self, partition: &PlanPartition, role: Role, caution: f64) -> Offer<'_> {
+        let weight = role.weight(partition);
+        let tables = [&self.cluster, &self.topic];
+        let doubt: Load = from_fn(|k| NOISE[k] + caution * CAUTION[k]);
+        let prices: [Load; 2] = tables.map(|table| from_fn(|k| weight[k] * table.scale[k]));
+        Offer {
+            kib: weight[BYTES],
+            fair_kib: tables.map(|it| it.fair_kib),
+            rows: tables.map(|it| &*it.rows),
+            relief: prices.map(|price| from_fn(|k| price[k] * (1.0 - doubt[k]))),
+            cost: prices.map(|price| from_fn(|k| price[k] * (1.0 + doubt[k]))),
+            threshold: from_fn(|k| {
+                (prices[0][k] + prices[1][k]) * (weight[k] * (1.0 - NOISE[k]) + NEGLIGIBLE[k])
+            }),
+        }
+    }
+}
+
+fn total_and_largest(partitions: &[PlanPartition]) -> (Load, Load) {
+    partitions.iter().fold(Default::default(), |(total, largest): (Load, Load), it| {
+        let (leader, follower) = (Role::Leader.weight(it), Role::Follower.weight(it));
+        let followers = it.replication_factor.saturating_sub(1) as f64;
+        (from_fn(|k| total[k] + leader[k] + followers * follower[k]), from_fn(|k| largest[k].max(leader[k])))
+    })
+}
+
+/// A weight that may move. A move gains the `relief` of its source minus the `cost` of its destination.
+pub(super) struct Offer<'a> {
+    /// The rows of the cluster and of the topic. The next two fields have their factors.
+    rows: [&'a [Load]; 2],
+    relief: [Load; 2],
+    cost: [Load; 2],
+    /// A move gains nothing unless the brokers differ by more than the weight itself.
+    threshold: Load,
+    kib: f64,
+    fair_kib: [f64; 2],
+}
+
+impl Offer<'_> {
+    #[inline]
+    fn value(&self, factors: &[Load; 2], broker: usize, kinds: usize) -> f64 {
+        let (cluster, topic) = (&self.rows[0][broker], &self.rows[1][broker]);
+        (0..kinds).map(|k| factors[0][k] * cluster[k] + factors[1][k] * topic[k]).sum()
+    }
+
+    /// The least by which unevenness falls if the weight leaves `broker`.
+    #[inline]
+    pub(super) fn relief(&self, broker: usize) -> f64 {
+        self.value(&self.relief, broker, KINDS) - self.threshold.iter().sum::<f64>()
+    }
+
+    /// The most by which unevenness rises if the weight comes to `broker`.
+    #[inline]
+    pub(super) fn cost(&self, broker: usize) -> f64 {
+        self.value(&self.cost, broker, KINDS)
+    }
+
+    /// False if the move only evens out leaders, or gains too little for the bytes that it copies.
+    pub(super) fn justifies_copy(&self, from: usize, to: usize) -> bool {
+        let gain = self.value(&self.relief, from, COPIED_KINDS) - self.value(&self.cost, to, COPIED_KINDS);
+        let kib = |table: usize, broker: usize| self.rows[table][broker][BYTES];
+        let excess =
+            |table| (kib(table, from) - kib(table, to) - WIDE_GAPS[table] * self.fair_kib[table]) / 2.0;
+        let mean = self.fair_kib[0];
+        let needed = (kib(0, from) - mean).min(mean - kib(0, to)).max(excess(0)).max(excess(1));
+        let toll = TOLL * (self.kib - needed.clamp(0.0, self.kib)) / mean;
+        gain > self.threshold[..COPIED_KINDS].iter().sum::<f64>() + toll
+    }
+}

@@ -1,0 +1,122 @@
+//! The required moves: off the drained brokers, to the replication factor, and over the racks.
+
+use std::cmp::Reverse;
+
+use super::assignment::{Assignment, lowest};
+use super::loads::Role;
+use super::{Cause, Mobility, Obstacle, Placement};
+
+impl Assignment<'_> {
+    /// Empties the drained brokers and meets the replication factors. Returns the partitions for which that is impossible.
+    pub(super) fn place(&mut self) -> Vec<(usize, Obstacle)> {
+        let (mut order, mut unplaced) = (self.order.clone(), Vec::new());
+        // The partitions with the least redundancy come first.
+        order.sort_by_key(|index| Reverse(self.partitions[*index].lagging.len()));
+        for index in order {
+            let partition = &self.partitions[index];
+            let is_leaving = partition.replicas.iter().any(|it| self.is_drained(*it));
+            let is_placed = !is_leaving && partition.replicas.len() == partition.replication_factor;
+            if is_placed || partition.mobility == Mobility::Fixed {
+                continue;
+            }
+            self.select(index);
+            let cause = if is_leaving { Cause::Drain } else { Cause::ReplicationFactor };
+            if let Err(obstacle) = self.place_partition(index, cause) {
+                self.restore(index);
+                unplaced.push((index, obstacle));
+            }
+        }
+        unplaced.sort_unstable_by_key(|(index, _)| *index);
+        unplaced
+    }
+
+    fn is_drained(&self, broker: usize) -> bool {
+        self.brokers[broker].placement == Placement::Drained
+    }
+
+    fn place_partition(&mut self, index: usize, cause: Cause) -> Result<(), Obstacle> {
+        let factor = self.partitions[index].replication_factor;
+        while self.planned[index].replicas.len() > factor
+            && let Some(position) = self.surplus_replica(index)
+        {
+            self.change(index, cause, |replicas| _ = replicas.remove(position));
+        }
+        let kept = self.planned[index]
+            .replicas
+            .iter()
+            .filter(|it| self.brokers[**it].placement == Placement::Cordoned);
+        if kept.count() + self.open.len() < factor {
+            return Err(Obstacle::TooFewBrokers);
+        }
+        for position in 0..factor {
+            let replica = self.planned[index].replicas.get(position).copied();
+            if replica.is_none_or(|it| self.is_drained(it)) {
+                let to = self.destination(index, position).ok_or(Obstacle::NoDiskSpace)?;
+                match replica {
+                    Some(_) => self.replace(index, cause, position, to),
+                    None => self.change(index, cause, |replicas| replicas.push(to)),
+                }
+            }
+        }
+        let (lagging, replicas) = (&self.partitions[index].lagging, &self.planned[index].replicas);
+        if replicas.first() != self.partitions[index].replicas.first()
+            && let Some(leader @ 1..) = replicas.iter().position(|it| !lagging.contains(it))
+        {
+            self.change(index, cause, |replicas| replicas[..=leader].rotate_right(1));
+        }
+        Ok(())
+    }
+
+    /// The position of the replica that a partition with too many loses next.
+    fn surplus_replica(&self, index: usize) -> Option<usize> {
+        let (partition, replicas) = (&self.partitions[index], &self.planned[index].replicas);
+        let offer = self.loads.offer(partition, Role::Follower, 0.0);
+        lowest(0..replicas.len(), |&position| {
+            let broker = replicas[position];
+            (
+                !partition.lagging.contains(&broker),
+                !self.is_drained(broker),
+                self.brokers[broker].placement == Placement::Open,
+                Reverse(self.rack_peers(index, position, broker)),
+                partition.replicas[0] == broker,
+                -offer.relief(broker),
+            )
+        })
+    }
+
+    /// The best broker for a required replica at `position`: by rack, then by disk space, and then by load.
+    fn destination(&self, index: usize, position: usize) -> Option<usize> {
+        let offer = self.loads.offer(&self.partitions[index], Role::at(position), 0.0);
+        let candidates = self.open.iter().copied().filter(|to| {
+            !self.planned[index].replicas.contains(to) && self.fits(index, *to, self.limits.full)
+        });
+        lowest(candidates, |&to| {
+            (self.rack_peers(index, position, to), !self.fits(index, to, self.limits.fill), offer.cost(to))
+        })
+    }
+
+    /// Moves replicas out of the racks that have two more of their partition than another rack.
+    pub(super) fn span_racks(&mut self) {
+        if self.brokers.iter().all(|it| it.rack == self.brokers[0].rack) {
+            return;
+        }
+        for index in self.order.clone() {
+            while self.planned[index].is_free
+                && let Some((position, to)) = self.rack_move(index)
+            {
+                self.replace(index, Cause::Racks, position, to);
+            }
+        }
+    }
+
+    fn rack_move(&mut self, index: usize) -> Option<(usize, usize)> {
+        self.select(index);
+        let (offer, replicas) =
+            (self.loads.offer(&self.partitions[index], Role::Follower, 0.0), &self.planned[index].replicas);
+        let peers = |position: usize| self.rack_peers(index, position, replicas[position]);
+        let crowded = (0..replicas.len()).filter(|it| peers(*it) > 0);
+        let position = lowest(crowded, |&it| (Reverse(peers(it)), -offer.relief(replicas[it])))?;
+        let to = self.destination(index, position)?;
+        (self.rack_peers(index, position, to) < peers(position)).then_some((position, to))
+    }
+}
