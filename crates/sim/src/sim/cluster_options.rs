@@ -34,6 +34,8 @@ const DEFAULT_LEASE_MS: u64 = 1500;
 const LAG_MS_MIN_WITH_LATENCY: u64 = 2500;
 /// How long after the one before it a node of a rolling restart stops at least, in milliseconds.
 const ROLLING_MS: u64 = 1500;
+/// Higher seeds of a cluster add fault plans, security and tiered storage.
+const PLAIN_SEEDS: u64 = 100_000;
 
 /// How a machine goes down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -304,6 +306,28 @@ impl ClusterOptions {
         options.scripts.iter_mut().for_each(|script| script.sort_by_key(|step| step.at));
         options.links.sort_by_key(|step| step.at);
         options
+    }
+
+    /// A cluster with default timeouts that keeps all its records, for a run that has a script of its own.
+    pub(super) fn without_faults(
+        seed: u64,
+        nodes: NodeId,
+        controllers: NodeId,
+        isolated: bool,
+    ) -> ClusterOptions {
+        ClusterOptions {
+            base: Options { retention_ms: None, lives: Vec::new(), ..Options::draw(seed % PLAIN_SEEDS) },
+            nodes,
+            controllers,
+            isolated,
+            log_dirs: 1,
+            lease_ms: DEFAULT_LEASE_MS,
+            lag_ms_max: 30_000,
+            in_sync_min: 1,
+            skews: vec![0; nodes as usize],
+            scripts: vec![Vec::new(); nodes as usize],
+            links: Vec::new(),
+        }
     }
 
     /// The same with a bug.

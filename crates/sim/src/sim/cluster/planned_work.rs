@@ -3,7 +3,6 @@
 //! The seed draws each topic's replication factor and `min.insync.replicas`, and each partition's `acks`. No acknowledged record may be
 //! lost, and a partition may be unwritable only while too few of its replicas are running.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +17,10 @@ use crate::schema::api::{AlterPartitionReassignmentsRequest, CreateTopicsRequest
 use crate::sim::cluster_options::ClusterOptions;
 use crate::sim::model::{Slot, topic_name};
 use crate::sim::node::{PORT, host_name};
-use crate::sim::options::Options;
 use crate::sim::route::Place;
 use crate::sim::runner::{Outcome, PROGRESS};
 use crate::sim::workload::kafka_topic;
-use crate::sim::workload::ledger::{Ledger, connect, read_log};
+use crate::sim::workload::ledger::{Ledger, connect};
 use crate::types::{NodeId, Rng};
 
 const TOPICS: u32 = 3;
@@ -30,26 +28,12 @@ const PARTITIONS: i32 = 2;
 const STEPS: usize = 24;
 /// The longest time without an acknowledgement. It covers the election of another controller, and a client's request to a stopped broker.
 const GAP_MAX: Duration = Duration::from_secs(3);
-/// Higher seeds of a cluster add fault plans, security and tiered storage.
-const PLAIN_SEEDS: u64 = 100_000;
 
 /// Runs one seed on the calling thread, which must not be within a runtime.
 pub fn run(seed: u64) -> Outcome {
     let rng = &mut Rng::new(seed ^ 0x706c_616e_6e65_6431);
     let (nodes, controllers, isolated) = [(3, 3, false), (4, 3, false), (5, 1, true)][rng.below(3) as usize];
-    let options = ClusterOptions {
-        base: Options { retention_ms: None, lives: Vec::new(), ..Options::draw(seed % PLAIN_SEEDS) },
-        nodes,
-        controllers,
-        isolated,
-        log_dirs: 1,
-        lease_ms: 1500,
-        lag_ms_max: 30_000,
-        in_sync_min: 1,
-        skews: vec![0; nodes as usize],
-        scripts: vec![Vec::new(); nodes as usize],
-        links: Vec::new(),
-    };
+    let options = ClusterOptions::without_faults(seed, nodes, controllers, isolated);
     run_with(&options, |cluster| Box::pin(cluster.simulate_planned_work()))
 }
 
@@ -93,12 +77,7 @@ impl Cluster {
         let ended = Instant::now();
         sleep(GAP_MAX).await;
         for ledger in &ledgers {
-            let read = async {
-                read_log(&mut connect(&net, &places, ledger.slot.0, &mut rng).await?, ledger.slot).await
-            };
-            let log = timeout(PROGRESS, read).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
-            ledger
-                .check_records(&log.map_err(|error| format!("{:?} cannot be read: {error}", ledger.slot))?)?;
+            ledger.verify(&net, &places, &mut rng).await?;
             ledger.check_gaps(began..ended, GAP_MAX)?;
             self.model.note(format!(
                 "{:?} has all {} records of acks={}",

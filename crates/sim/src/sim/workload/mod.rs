@@ -504,6 +504,7 @@ async fn list_offset_at(
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     match partition {
         Some(partition) if partition.error_code == 0 => Ok(partition.offset),
-        _ => Err(io::Error::other("offsets could not be listed")),
+        Some(partition) => Err(io::Error::other(ErrorCode::from_answer(partition.error_code))),
+        None => Err(io::Error::other("offsets could not be listed")),
     }
 }

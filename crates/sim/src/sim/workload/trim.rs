@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{BACKOFF, Context, EARLIEST, end_of, kafka_topic, list_offset};
+use super::{BACKOFF, Context, EARLIEST, end_of, kafka_topic, ledger, list_offset};
 use crate::schema::api::DeleteRecordsRequest;
 use crate::schema::api::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::sim::model::{Event, Slot};
 use crate::sim::route::Routed;
-use crate::types::{Offset, Rng};
+use crate::types::{ErrorCode, Offset, Rng};
 
 const DELETE_RECORDS_VERSION: i16 = 2;
 /// The longest pause between two removals, in milliseconds.
@@ -44,12 +44,28 @@ pub async fn remove_all(cx: &Context, slot: Slot) {
 pub(super) async fn remove_committed(cx: &Context, slot: Slot) -> Offset {
     loop {
         let Some(mut client) = cx.connect().await else { continue };
-        if let Ok(end) = end_of(cx, &mut client, slot).await
+        if let Ok(end) = high_watermark(cx, &mut client, slot).await
             && remove(cx, &mut client, slot, end).await.is_ok()
         {
             return end;
         }
         sleep(BACKOFF).await;
+    }
+}
+
+/// A new leader lists no latest offset until its high watermark has reached the start of its epoch (KIP-207). That never happens while
+/// `min.insync.replicas` needs a replica whose disk is full. Fetch still reports the high watermark, and DeleteRecords must accept it.
+async fn high_watermark(cx: &Context, client: &mut Routed, slot: Slot) -> io::Result<Offset> {
+    let is_unavailable = |error: &io::Error| {
+        error.get_ref().and_then(|it| it.downcast_ref()) == Some(&ErrorCode::OffsetNotAvailable)
+    };
+    match end_of(cx, client, slot).await {
+        Err(error) if is_unavailable(&error) && cx.replication(slot.0).needs_every_replica() => {
+            cx.model.note(format!("{slot:?} lists no latest offset, so its high watermark is fetched"));
+            let start = list_offset(client, slot, EARLIEST).await?;
+            Ok(ledger::fetch(client, slot, start).await?.0)
+        }
+        listed => listed,
     }
 }
 
