@@ -5,6 +5,8 @@
 //! Seeds that have a [`FaultPlan`] also run its episodes, one module for each kind.
 
 mod address_swap;
+#[doc(hidden)]
+pub mod balance;
 mod controller_outage;
 mod credential_rotation;
 mod descriptor_shortage;
@@ -67,7 +69,7 @@ pub fn run(options: &ClusterOptions) -> Outcome {
     run_with(options, |cluster| Box::pin(cluster.simulate()))
 }
 
-fn run_with(options: &ClusterOptions, simulate: fn(&mut Cluster) -> Work<'_>) -> Outcome {
+fn run_with(options: &ClusterOptions, simulate: impl FnOnce(&mut Cluster) -> Work<'_>) -> Outcome {
     let history = OnceCell::new();
     let run = async {
         let clock = Arc::new(SimClock::new());

@@ -13,6 +13,7 @@ pub mod checkers;
 pub mod client;
 pub mod cluster;
 pub mod cluster_options;
+mod commands;
 pub mod fault_plan;
 pub mod images;
 pub mod leaders;

@@ -43,6 +43,9 @@ pub(crate) struct Args {
     /// Runs clusters without faults, in which partitions move, leaders are elected and brokers restart
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "bug"])]
     planned: bool,
+    /// Runs clusters that balance, grow and shrink by themselves, most of them with faults
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "planned", "bug"])]
+    balance: bool,
     /// Leaves out kinds of clients that came later, as the tests do with the first seeds that found bugs
     #[arg(long)]
     few_kinds: bool,
@@ -140,6 +143,8 @@ pub(crate) fn run(args: &Args) -> bool {
             shown = format!("registry seed {seed}");
         } else if args.planned {
             shown = format!("planned work seed {seed}");
+        } else if args.balance {
+            shown = format!("balance seed {seed}");
         }
         if runs == 1 {
             println!("{shown}");
@@ -152,6 +157,7 @@ pub(crate) fn run(args: &Args) -> bool {
             None if args.mirror => mirror::run(seed),
             None if args.registry => cluster::schema_registry::run(seed),
             None if args.planned => cluster::planned_work::run(seed),
+            None if args.balance => cluster::balance::run(seed),
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -182,6 +188,7 @@ pub(crate) fn run(args: &Args) -> bool {
             let command = match args.registry {
                 true => format!("cargo dev sim --registry --seed {seed}"),
                 false if args.planned => format!("cargo dev sim --planned --seed {seed}"),
+                false if args.balance => format!("cargo dev sim --balance --seed {seed}"),
                 false => format!("{}{mode}{bug}", outcome.command()),
             };
             println!("seed {seed}: {violation}\n  again: {command}");

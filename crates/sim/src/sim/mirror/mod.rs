@@ -30,12 +30,12 @@ use self::plan::Plan;
 use self::site::Site;
 use super::clock::SimClock;
 use super::cluster_options::ClusterOptions;
-use super::disk::SimDisk;
+use super::commands::operator_env;
 use super::model::Model;
 use super::net::SimNet;
 use super::options::Options;
 use super::runner::{Outcome, play};
-use crate::env::{Env, Seeds, Tasks};
+use crate::env::Env;
 use crate::types::Rng;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -143,13 +143,7 @@ impl World {
         for (one, other) in faults::links(&sites[0].hosts, &sites[1].hosts) {
             one.net.set_round_trip(&other.net, round_trip_ms);
         }
-        let env = Env {
-            clock: Arc::new(SimClock::new()),
-            disk: Arc::new(SimDisk::new()),
-            net: Arc::new(net),
-            seeds: Seeds::from_seed(rng.next_u64()),
-            tasks: Tasks::simulated(),
-        };
+        let env = operator_env(&net, &mut rng);
         let (model, history) = (model.clone(), Arc::clone(history));
         World {
             sites,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::MutexGuard;
-use tokio::time::{Instant, sleep, timeout_at};
 
 use super::history::{CONSUMED, TRIMMED};
 use super::plan::{MIRROR, Plan, SIDE_MIRROR};
@@ -19,15 +18,13 @@ use crate::admin::topics::{self, NewTopic};
 use crate::env::Clock as _;
 use crate::metadata::MetadataImage;
 use crate::schema::mirror::{MirrorChange, MirrorOptions, NameFilter, TopicAction, TopicState};
+use crate::sim::commands;
 use crate::sim::model::{KEPT, Slot, topic_name};
 use crate::sim::node::Machine;
 use crate::sim::workload::mirrored::{self, reader};
 use crate::types::{ErrorCode, Offset};
 
-/// Covers a step's faults, a request that they leave without a response, and the recovery.
-const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
-const BACKOFF: Duration = Duration::from_millis(200);
 
 /// The end of the copied records of each partition.
 pub(super) type Cuts = BTreeMap<Slot, Offset>;
@@ -50,26 +47,12 @@ pub(super) fn require(holds: bool, otherwise: &str) -> Result<(), Box<dyn Error>
 }
 
 impl World {
-    /// Repeats `attempt` until it succeeds. Running out of time is a violation.
     pub(super) async fn retry<T>(
         &self,
         what: &str,
         attempt: impl AsyncFn() -> Result<T, Box<dyn Error>>,
     ) -> Result<T, String> {
-        self.model.note(format!("step: {what}"));
-        let (deadline, mut last) = (Instant::now() + STEP_TIMEOUT, String::new());
-        while Instant::now() < deadline {
-            match timeout_at(deadline, Box::pin(attempt())).await {
-                Ok(Ok(value)) => return Ok(value),
-                Ok(Err(error)) if error.to_string() != last => {
-                    last = error.to_string();
-                    self.model.note(format!("retry: {what}: {last}"));
-                }
-                _ => {}
-            }
-            sleep(BACKOFF).await;
-        }
-        Err(format!("no progress: {what}: {last}"))
+        commands::retry(&self.model, what, attempt).await
     }
 
     pub(super) async fn create_topic(&self, site: &Site, topic: u32, partitions: i32) -> Result<(), String> {

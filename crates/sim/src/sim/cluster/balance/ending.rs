@@ -1,0 +1,176 @@
+//! The end of a run, without faults: the goals are reached, nothing moves under steady load, and nothing is lost or left behind.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::changes::{open_goals, partitions};
+use super::disks::{FULL_PERCENT, GROWTH_BYTES};
+use super::operator::Operator;
+use super::spread;
+use crate::metadata::MetadataImage;
+use crate::schema::balance::{BalanceMode, Goal, Objective};
+use crate::sim::logs;
+use crate::sim::model::topic_name;
+use crate::sim::node::{PORT, host_name};
+use crate::sim::route::Place;
+use crate::sim::workload::ledger::Ledger;
+use crate::types::NodeId;
+
+/// How long the goals, and then continuous balancing, may take.
+const WORK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Covers the pause after a restart, and the smoothing of the traffic.
+const SETTLE_INTERVALS: u32 = 25;
+const REST_INTERVALS: u32 = 30;
+
+impl Operator<'_> {
+    pub(super) async fn finish(&mut self) -> Result<(), String> {
+        let (world, scenario) = (self.world, &self.world.scenario);
+        world.model.note("all is healed");
+        if let Some(broker) = self.dead.filter(|_| scenario.replace_after.is_none())
+            && world.image().brokers().get(broker).is_some()
+        {
+            // The first goal may have been cancelled.
+            self.state(Objective::Decommission { broker, ignores_deleted_topics: false }).await?;
+        }
+        self.settle().await?;
+        if scenario.mode == BalanceMode::On {
+            spread::check(world, &world.image())?;
+        } else if !self.rng.chance(4) {
+            self.state(Objective::Balance).await?;
+            self.reach_goals().await?;
+            spread::check(world, &world.image())?;
+        }
+        self.rest().await
+    }
+
+    /// What the cluster still has to do, if anything.
+    fn pending(&self, image: &MetadataImage) -> Option<String> {
+        let mut pending: Vec<String> = open_goals(image).map(|it| format!("the goal to {it}")).collect();
+        pending.extend(image.balance_moves().map(|it| format!("{it:?}")));
+        let unfinished =
+            partitions(image).filter(|it| it.is_reassigning() || it.isr.len() < it.replicas.len());
+        pending.extend(unfinished.map(|it| format!("{it:?}")));
+        (!pending.is_empty()).then(|| pending.join(", "))
+    }
+
+    /// True if a partition needs another broker, and fewer brokers than its replication factor have it or have the space for it.
+    fn lacks_space(&self, image: &MetadataImage) -> bool {
+        let goals: Vec<Objective> = open_goals(image).collect();
+        let is_leaving = |id| self.dead == Some(id) || goals.iter().any(|it| it.leaving_broker() == Some(id));
+        self.world.ledgers.iter().any(|ledger| {
+            let name = topic_name(ledger.slot.0);
+            let Some(partition) = image.topics().partition(&name, ledger.slot.1) else { return false };
+            let factor = goals.iter().find_map(|goal| match goal {
+                Objective::ReplicationFactor { topic, factor } if *topic == name => {
+                    Some(usize::from(*factor))
+                }
+                _ => None,
+            });
+            let has_space = |id| {
+                self.world
+                    .disks
+                    .iter()
+                    .any(|it| it.broker == id && it.fits(ledger.bytes() + GROWTH_BYTES, FULL_PERCENT))
+            };
+            let brokers = image.brokers().iter().filter(|it| !is_leaving(it.id));
+            let usable =
+                brokers.filter(|it| partition.is_on(it.id) || (!it.is_cordoned() && has_space(it.id)));
+            usable.count() < factor.unwrap_or(partition.replication_factor())
+        })
+    }
+
+    /// Waits until nothing is pending. The operator frees disk space only if a goal cannot be reached otherwise.
+    async fn reach_goals(&self) -> Result<(), String> {
+        let (world, deadline) = (self.world, Instant::now() + WORK_TIMEOUT);
+        while !self.wait(Duration::from_secs(5), |image| self.pending(image).is_none()).await? {
+            let image = world.image();
+            if Instant::now() >= deadline {
+                return Err(format!(
+                    "the cluster does not finish {}",
+                    self.pending(&image).unwrap_or_default()
+                ));
+            }
+            if self.lacks_space(&image) {
+                world.disks.iter().try_for_each(|it| it.remove_foreign_file(&world.model))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the goals are reached, the balancer's pauses are over, and nothing has changed for a while.
+    async fn settle(&self) -> Result<(), String> {
+        let (world, scenario) = (self.world, &self.world.scenario);
+        self.reach_goals().await?;
+        if scenario.mode == BalanceMode::On {
+            // Balancing is paused while its cancelled goal is stored.
+            self.outlast(|goal| goal.objective == Objective::Balance).await?;
+        }
+        let began = Instant::now();
+        let is_quiet = |_: &MetadataImage| {
+            Instant::now()
+                >= world.changes.lock().last_change.0.max(began) + scenario.interval * SETTLE_INTERVALS
+        };
+        if !self.wait(WORK_TIMEOUT, is_quiet).await? {
+            return Err(format!("the cluster does not come to rest: {}", world.changes.lock().last_change.1));
+        }
+        self.reach_goals().await
+    }
+
+    /// Waits until these goals, which are cancelled, have expired.
+    async fn outlast(&self, is_meant: impl Fn(&Goal) -> bool) -> Result<(), String> {
+        self.wait(WORK_TIMEOUT, |image| !image.balance_goals().any(|it| is_meant(&it))).await?;
+        self.world.image().balance_goals().find(is_meant).map_or(Ok(()), |it| Err(format!("{it:?} is left")))
+    }
+
+    async fn rest(&self) -> Result<(), String> {
+        let (world, began) = (self.world, Instant::now());
+        world.model.note("nothing may move from now on");
+        world.disks.iter().for_each(|it| world.model.note(it.to_string()));
+        let acknowledged: Vec<usize> = world.ledgers.iter().map(Ledger::len).collect();
+        let has_changed = |_: &MetadataImage| world.changes.lock().last_change.0 > began;
+        if self.wait(world.scenario.interval * REST_INTERVALS, has_changed).await? {
+            return Err(format!("under steady load, {}", world.changes.lock().last_change.1));
+        }
+        match world.ledgers.iter().zip(acknowledged).find(|(ledger, before)| ledger.len() == *before) {
+            Some((ledger, _)) => Err(format!("{:?} takes no write after the faults are healed", ledger.slot)),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs once the clients have stopped.
+    pub(super) async fn check_remains(&mut self) -> Result<(), String> {
+        let world = self.world;
+        self.outlast(|_| true).await?;
+        // The high watermarks reach the last acks=1 records meanwhile.
+        self.pause(Duration::from_secs(1)).await?;
+        let image = world.image();
+        if let Some(pending) = self.pending(&image) {
+            return Err(format!("the cluster is left with {pending}"));
+        }
+        for (resource, values) in image.configs().iter() {
+            if let Some(key) = values.keys().find(|it| it.contains("throttled")) {
+                return Err(format!("{resource:?} is left with {key}"));
+            }
+        }
+        let is_active = |id: &NodeId| image.is_active(*id);
+        let places: Vec<Place> =
+            self.running().into_iter().filter(is_active).map(|id| (host_name(id), PORT)).collect();
+        let mut ends = Vec::new();
+        for ledger in &world.ledgers {
+            ends.push(ledger.verify(&world.net, &places, &mut self.rng).await?);
+        }
+        // A running broker may keep the last records of a log in memory.
+        for member in self.cluster.members.iter_mut().filter(|it| image.is_active(it.id)) {
+            member.stop().await?;
+        }
+        for (ledger, end) in world.ledgers.iter().zip(ends) {
+            let partition = image.topics().partition(&topic_name(ledger.slot.0), ledger.slot.1);
+            let members =
+                self.cluster.members.iter().filter(|it| partition.is_some_and(|of| of.is_on(it.id)));
+            let disks: Vec<_> = members.map(|it| (it.id, it.machine.disk.clone())).collect();
+            logs::check_replicas(&disks, ledger.slot, end)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! Checks that a cluster is balanced, from the metadata, the disks and what the clients have sent.
+//!
+//! The planner weighs counts, bytes and traffic against each other, and each topic against the cluster. So a difference between two
+//! brokers counts only if it exceeds a tolerance, and if some partition could reduce it without making anything else worse.
+
+use std::collections::BTreeSet;
+
+use super::World;
+use super::disks::{GROWTH_BYTES, LARGE_BYTES, NEARLY_FULL_PERCENT};
+use super::scenario::{MIB, TopicPlan};
+use crate::metadata::{MetadataImage, Partition};
+use crate::sim::model::topic_name;
+use crate::sim::workload::ledger::FANOUT;
+use crate::types::NodeId;
+
+/// Balancing fills no disk above this.
+const FILL_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
+
+struct Loaded<'a> {
+    topic: u32,
+    name: String,
+    plan: &'a TopicPlan,
+    state: &'a Partition,
+    bytes: u64,
+    rate: u64,
+}
+
+struct Measure {
+    name: &'static str,
+    /// The load of a partition on a follower and on its leader.
+    weights: fn(&Loaded<'_>) -> [u64; 2],
+    /// By how much two brokers may differ, beyond the weight that could move from one to the other.
+    tolerance: u64,
+}
+
+const MEASURES: [Measure; 4] = [
+    Measure { name: "replicas", weights: |_| [1, 1], tolerance: 1 },
+    Measure { name: "leaders", weights: |_| [0, 1], tolerance: 1 },
+    Measure { name: "bytes", weights: |it| [it.bytes; 2], tolerance: 6 * MIB },
+    Measure {
+        name: "bytes per second",
+        weights: |it| [it.rate, (2 + FANOUT) * it.rate],
+        tolerance: 128 << 10,
+    },
+];
+
+impl Measure {
+    fn weight(&self, partition: &Loaded<'_>, broker: NodeId) -> u64 {
+        let weight = (self.weights)(partition)[usize::from(partition.state.leader == broker)];
+        if partition.state.is_on(broker) { weight } else { 0 }
+    }
+}
+
+struct Spread<'a> {
+    world: &'a World,
+    image: &'a MetadataImage,
+    partitions: Vec<Loaded<'a>>,
+}
+
+pub(super) fn check(world: &World, image: &MetadataImage) -> Result<(), String> {
+    let partitions =
+        world.scenario.partitions().zip(&world.ledgers).map(|(((topic, index), plan), ledger)| Loaded {
+            topic,
+            name: format!("{}-{index}", topic_name(topic)),
+            plan: &world.scenario.topics[topic as usize],
+            state: image.topics().partition(&topic_name(topic), index).expect("every topic is created"),
+            bytes: ledger.bytes(),
+            rate: plan.rates[1],
+        });
+    let spread = Spread { world, image, partitions: partitions.collect() };
+    for Loaded { name, state, bytes, rate, .. } in &spread.partitions {
+        world.model.note(format!(
+            "{name} is on {:?}, with {bytes} bytes and {rate} bytes per second",
+            state.replicas
+        ));
+    }
+    for partition in spread.partitions.iter().filter(|it| !it.plan.is_opted_out) {
+        spread.check_placement(partition)?;
+        spread.check_disks(partition)?;
+        spread.check_loads(partition)?;
+    }
+    Ok(())
+}
+
+impl Spread<'_> {
+    fn rack(&self, broker: NodeId) -> Option<u64> {
+        self.world.scenario.rack_of(broker)
+    }
+
+    fn has_space(&self, broker: NodeId, partition: &Loaded<'_>) -> bool {
+        self.world
+            .disks
+            .iter()
+            .any(|it| it.broker == broker && it.fits(partition.bytes + GROWTH_BYTES, FILL_PERCENT))
+    }
+
+    /// The brokers that may get a replica of `partition` and have the space for it.
+    fn destinations(&self, partition: &Loaded<'_>) -> impl Iterator<Item = NodeId> {
+        let brokers = self.image.brokers().iter().filter(|it| it.is_active() && !it.is_cordoned());
+        brokers
+            .map(|it| it.id)
+            .filter(move |id| !partition.state.is_on(*id) && self.has_space(*id, partition))
+    }
+
+    fn check_placement(&self, partition: &Loaded<'_>) -> Result<(), String> {
+        let Loaded { name, state: Partition { replicas, leader, .. }, plan, .. } = partition;
+        let racks: BTreeSet<_> = replicas.iter().map(|it| self.rack(*it)).collect();
+        if racks.len() < replicas.len()
+            && let Some(broker) = self.destinations(partition).find(|it| !racks.contains(&self.rack(*it)))
+        {
+            return Err(format!("{name} on {replicas:?} does not span the rack of broker {broker}"));
+        }
+        if replicas.first() != Some(leader) {
+            return Err(format!("{name} on {replicas:?} is led by broker {leader}"));
+        }
+        if plan.leader_rack.is_some()
+            && racks.contains(&plan.leader_rack)
+            && self.rack(*leader) != plan.leader_rack
+        {
+            return Err(format!("{name} on {replicas:?} is not led from its preferred rack"));
+        }
+        Ok(())
+    }
+
+    fn check_disks(&self, partition: &Loaded<'_>) -> Result<(), String> {
+        let name = &partition.name;
+        let disks = self.world.disks.iter().filter(|it| partition.state.is_on(it.broker) && it.has_log(name));
+        // Producers may have added a little since the last round.
+        for full in disks.filter(|it| partition.bytes > LARGE_BYTES && !it.fits(0, NEARLY_FULL_PERCENT + 2)) {
+            if self.has_space(full.broker, partition)
+                || self.destinations(partition).any(|it| self.rack(it) == self.rack(full.broker))
+            {
+                return Err(format!("{name} stays on {full}, although another disk has space for it"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Tries each replica move within a rack, and each change of the leader.
+    fn check_loads(&self, partition: &Loaded<'_>) -> Result<(), String> {
+        let Partition { replicas, leader, .. } = partition.state;
+        for &from in replicas {
+            for to in self.destinations(partition).filter(|to| self.rack(*to) == self.rack(from)) {
+                self.check_move(partition, [from, to], true)?;
+            }
+        }
+        let may_lead = |to: &&NodeId| {
+            *to != leader && (partition.plan.leader_rack.is_none() || self.rack(**to) == self.rack(*leader))
+        };
+        replicas.iter().filter(may_lead).try_for_each(|to| self.check_move(partition, [*leader, *to], false))
+    }
+
+    /// Fails if the move reduces a difference beyond its tolerance, in the topic or in the cluster, and increases none.
+    fn check_move(
+        &self,
+        partition: &Loaded<'_>,
+        [from, to]: [NodeId; 2],
+        is_copy: bool,
+    ) -> Result<(), String> {
+        let mut found = None;
+        for measure in &MEASURES {
+            let moved = measure.weight(partition, from) - measure.weight(partition, to);
+            // The planner gives a small replica no weight in bytes, and copies nothing only to even out leaders.
+            if moved == 0 || (measure.name == "bytes" && moved < MIB * 9 / 10) {
+                continue;
+            }
+            for topic in [Some(partition.topic), None] {
+                let partitions =
+                    || self.partitions.iter().filter(|it| topic.is_none_or(|topic| topic == it.topic));
+                let [more, less] =
+                    [from, to].map(|broker| partitions().map(|it| measure.weight(it, broker)).sum::<u64>());
+                if more < less + moved {
+                    return Ok(());
+                }
+                if more > less + moved + measure.tolerance && !(is_copy && measure.name == "leaders") {
+                    let scope = topic.map_or("the cluster".to_owned(), topic_name);
+                    found = Some(format!(
+                        "in {scope}, broker {from} has {more} {} and broker {to} has {less}",
+                        measure.name
+                    ));
+                }
+            }
+        }
+        found.map_or(Ok(()), |it| Err(format!("{it}, although {} could even that out", partition.name)))
+    }
+}
