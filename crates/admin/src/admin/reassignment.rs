@@ -1,12 +1,12 @@
-//! Partition reassignments.
+//! Partition reassignments, and their plans for a cluster that does not plan by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::balance_plan::{self, Goal, Placement, PlanBroker, PlanPartition};
 use super::cluster::ClusterNode;
 use super::leaders::by_topic;
 use super::partition_states::{PartitionStates, node_ids};
 use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::balance_plan::{self, DiskLimits, Placement, PlanBroker, PlanPartition, Scope};
 use crate::schema::api::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use crate::schema::api::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
 use crate::types::{CollectBTree, NodeId, TopicPartition};
@@ -91,11 +91,15 @@ pub fn plan(
             "Broker {id} does not exist. List the brokers with `ottla cluster describe`"
         )));
     }
-    match goal {
-        PlanGoal::Balance => check_online(nodes, states).and_then(|()| check_racks(nodes))?,
-        PlanGoal::ReplicationFactor(..) => check_racks(nodes)?,
-        // A drain may be urgent.
-        PlanGoal::Drain(_) => {}
+    let offline = Vec::from_iter(known_brokers(&[], states).into_iter().filter(|id| !is_online(nodes, *id)));
+    // A lower replication factor can remove the replicas of an offline broker.
+    if !matches!(goal, PlanGoal::ReplicationFactor(..))
+        && let Some(id) = offline.iter().find(|id| !goal.drained().contains(id))
+    {
+        let all = offline.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        return Err(AdminError::Other(format!(
+            "Broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
+        )));
     }
     let mut moves = assign(nodes, states, storage, goal)?;
     moves.retain(|it| it.from != it.to);
@@ -108,28 +112,8 @@ pub fn plan(
     Ok(moves)
 }
 
-fn check_online(nodes: &[ClusterNode], states: &PartitionStates) -> Result<(), AdminError> {
-    let mut offline = known_brokers(&[], states);
-    offline.retain(|id| nodes.iter().all(|node| node.id != *id || node.is_fenced));
-    if let Some(id) = offline.first() {
-        let all = offline.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        return Err(AdminError::Other(format!(
-            "Broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
-        )));
-    }
-    Ok(())
-}
-
-/// The brokers without a rack would count as one rack, so a few brokers could get a replica of every partition.
-fn check_racks(nodes: &[ClusterNode]) -> Result<(), AdminError> {
-    let online = || nodes.iter().filter(|node| !node.is_fenced);
-    match online().find(|node| node.rack.is_some()).zip(online().find(|node| node.rack.is_none())) {
-        Some((with, without)) => Err(AdminError::Other(format!(
-            "Broker {} has a rack, but broker {} has none. Set broker.rack on all brokers or on none",
-            with.id, without.id
-        ))),
-        None => Ok(()),
-    }
+fn is_online(nodes: &[ClusterNode], id: NodeId) -> bool {
+    nodes.iter().any(|node| node.id == id && !node.is_fenced)
 }
 
 /// The brokers that are in `nodes` or have a replica, in order.
@@ -147,49 +131,42 @@ pub fn assign(
 ) -> Result<Vec<Move>, AdminError> {
     let (ids, is_balance) = (known_brokers(nodes, states), matches!(goal, PlanGoal::Balance));
     let racks = Vec::from_iter(nodes.iter().map(|node| &node.rack).collect_btree::<BTreeSet<_>>());
-    let brokers = ids.iter().map(|id| {
+    let online = Vec::from_iter(ids.iter().map(|id| is_online(nodes, *id)));
+    let brokers = ids.iter().zip(&online).map(|(id, &is_online)| {
         let node = nodes.iter().find(|node| node.id == *id);
-        let is_offline = node.is_none_or(|node| node.is_fenced);
         PlanBroker {
             rack: node.and_then(|node| racks.binary_search(&&node.rack).ok()).unwrap_or(racks.len()),
-            placement: if (is_offline && is_balance) || goal.drained().contains(id) {
+            placement: if (!is_online && is_balance) || goal.drained().contains(id) {
                 Placement::Drained
-            } else if is_offline || storage.cordoned.contains(id) {
+            } else if !is_online || storage.cordoned.contains(id) {
                 Placement::Cordoned
             } else {
                 Placement::Open
             },
+            disk: None,
         }
     });
     let (mut topic, mut last_name) = (0, None);
     let partitions = states.iter().map(|(partition, state)| {
         topic += usize::from(last_name.replace(&partition.topic) != Some(&partition.topic));
-        let replication_factor = match goal {
-            PlanGoal::ReplicationFactor(topics, factor) if topics.contains(&*partition.topic) => factor,
-            _ => state.replicas.len(),
-        };
-        // A lower replication factor first removes the replicas that are out of sync.
-        let mut replicas = state.replicas.clone();
-        if replicas.len() > replication_factor {
-            // The controller completes such a move only when all remaining replicas are in sync.
-            replicas.retain(|id| nodes.iter().any(|node| node.id == *id && !node.is_fenced));
-        }
-        while replicas.len() > replication_factor
-            && let Some(lagging) = replicas.iter().rposition(|id| !state.isr.contains(id))
-        {
-            replicas.remove(lagging);
-        }
+        let replicas = state.replicas.iter().map(|id| ids.partition_point(|other| other < id));
         PlanPartition {
             topic,
-            replication_factor,
+            replication_factor: match goal {
+                PlanGoal::ReplicationFactor(topics, factor) if topics.contains(&*partition.topic) => factor,
+                _ => state.replicas.len(),
+            },
             bytes: storage.sizes.get(partition).copied().unwrap_or(0),
-            replicas: replicas.iter().map(|id| ids.partition_point(|other| other < id)).collect(),
+            lagging: replicas.clone().filter(|it| !online[*it] || !state.isr.contains(&ids[*it])).collect(),
+            replicas: replicas.collect(),
+            ..PlanPartition::default()
         }
     });
     let (brokers, partitions): (Vec<_>, Vec<_>) = (brokers.collect(), partitions.collect());
-    let planned = balance_plan::plan(&brokers, &partitions, if is_balance { Goal::Balance } else { Goal::Place }).map_err(|index| {
-        let partition = states.keys().nth(index).map_or_else(String::new, TopicPartition::to_string);
-        AdminError::Other(match goal {
+    let scope = if is_balance { Scope::Balance } else { Scope::Place };
+    let plan = balance_plan::plan(&brokers, &partitions, scope, DiskLimits::new(100, std::iter::empty()));
+    if let Some(partition) = plan.unplaced.first().and_then(|(index, _)| states.keys().nth(*index)) {
+        return Err(AdminError::Other(match goal {
             PlanGoal::ReplicationFactor(_, factor) => format!(
                 "Too few brokers can take {factor} replicas of {partition}. Add, start or uncordon a broker"
             ),
@@ -197,14 +174,17 @@ pub fn assign(
                 "{partition} has more replicas than brokers would remain. Add, start or uncordon a broker, or remove a replica with \
                  `ottla topics alter --replication-factor`"
             ),
-        })
-    })?;
-    let moves = states.iter().zip(planned).map(|((partition, state), planned)| Move {
+        }));
+    }
+    let mut moves = Vec::from_iter(states.iter().map(|(partition, state)| Move {
         partition: partition.clone(),
         from: state.replicas.clone(),
-        to: planned.replicas.iter().map(|index| ids[*index]).collect(),
-    });
-    Ok(moves.collect())
+        to: state.replicas.clone(),
+    }));
+    for planned in plan.moves {
+        moves[planned.partition].to = planned.to.iter().map(|index| ids[*index]).collect();
+    }
+    Ok(moves)
 }
 
 pub async fn list(client: &AdminClient) -> Result<BTreeMap<TopicPartition, OngoingReassignment>, AdminError> {
