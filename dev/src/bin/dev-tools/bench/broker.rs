@@ -202,9 +202,7 @@ impl Broker {
         nodes: u16,
         properties: &[(&str, &str)],
     ) -> io::Result<Vec<Broker>> {
-        let ports = free_port_pairs(site.port, nodes)?;
-        let prepare = |id| Broker::prepare_node(kind, site, properties, id, &ports, ports.len());
-        Broker::launch_all((1..=ports.len()).map(prepare).collect::<io::Result<_>>()?)
+        Broker::launch_all(Broker::prepare_cluster(kind, site, nodes, nodes.into(), properties)?)
     }
 
     /// The same with this ottla binary, and with controllers on the first `voters` nodes only. Leaders are not rebalanced.
@@ -214,17 +212,26 @@ impl Broker {
         nodes: u16,
         voters: usize,
     ) -> io::Result<Vec<Broker>> {
-        let ports = free_port_pairs(site.port, nodes)?;
-        let prepare = |id| {
-            let properties = [("auto.leader.rebalance.enable", "false")];
-            let mut broker = Broker::prepare_node(Kind::Ottla, site, &properties, id, &ports, voters)?;
-            binary.clone_into(&mut broker.ottla_binary);
-            Ok(broker)
-        };
-        Broker::launch_all((1..=ports.len()).map(prepare).collect::<io::Result<_>>()?)
+        let properties = [("auto.leader.rebalance.enable", "false")];
+        let mut brokers = Broker::prepare_cluster(Kind::Ottla, site, nodes, voters, &properties)?;
+        brokers.iter_mut().for_each(|broker| binary.clone_into(&mut broker.ottla_binary));
+        Broker::launch_all(brokers)
     }
 
-    fn launch_all(mut brokers: Vec<Broker>) -> io::Result<Vec<Broker>> {
+    /// Prepares the nodes of a cluster, of which the first `voters` are also controllers.
+    pub(crate) fn prepare_cluster(
+        kind: Kind,
+        site: &Site,
+        nodes: u16,
+        voters: usize,
+        properties: &[(&str, &str)],
+    ) -> io::Result<Vec<Broker>> {
+        let ports = free_port_pairs(site.port, nodes)?;
+        (1..=ports.len()).map(|id| Broker::prepare_node(kind, site, properties, id, &ports, voters)).collect()
+    }
+
+    /// Starts prepared nodes, and waits until each responds.
+    pub(crate) fn launch_all(mut brokers: Vec<Broker>) -> io::Result<Vec<Broker>> {
         brokers.iter_mut().try_for_each(|broker| broker.launch().map(drop))?;
         brokers.iter_mut().try_for_each(Broker::wait_answers)?;
         Ok(brokers)

@@ -17,7 +17,7 @@ use ottla::wire::versions;
 pub(crate) const PRODUCE_VERSION: i16 = 8;
 pub(crate) const FETCH_VERSION: i16 = 11;
 const LIST_OFFSETS_VERSION: i16 = 2;
-const METADATA_VERSION: i16 = 5;
+pub(crate) const METADATA_VERSION: i16 = 5;
 const CREATE_TOPICS_VERSION: i16 = 4;
 const API_VERSIONS_VERSION: i16 = 0;
 const FIND_COORDINATOR_VERSION: i16 = 2;

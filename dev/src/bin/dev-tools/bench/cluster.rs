@@ -1,4 +1,4 @@
-//! Several brokers with one topic of three replicas.
+//! Several brokers, usually with one topic of three replicas.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,6 +30,9 @@ const STEP_MAX: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(5);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
+/// The size of each replica on a broker, by topic and partition.
+pub(super) type ReplicaSizes = BTreeMap<(String, i32), i64>;
+
 /// The brokers in the order of their ids, which start at 1. The first is never killed.
 pub(super) struct Cluster(pub(super) Vec<Broker>);
 
@@ -38,7 +41,7 @@ impl Cluster {
         self.0.iter().map(Broker::cpu_seconds).sum()
     }
 
-    fn metadata(&self) -> io::Result<MetadataResponse> {
+    pub(super) fn metadata(&self) -> io::Result<MetadataResponse> {
         Client::connect(self.0[0].address())?
             .call(METADATA_VERSION, &MetadataRequest::default().with_topics(None))
     }
@@ -65,16 +68,26 @@ impl Cluster {
         Ok((1..).zip(&self.0).map(node).collect())
     }
 
-    /// Returns the total size of all replicas of the topic.
-    pub(super) fn stored_bytes(&self) -> io::Result<i64> {
+    /// Returns the replicas of each broker.
+    pub(super) fn replica_sizes(&self) -> io::Result<Vec<ReplicaSizes>> {
         let request = DescribeLogDirsRequest { topics: None };
         let stored_by = |broker: &Broker| {
             let response = Client::connect(broker.address())?.call(DESCRIBE_LOG_DIRS_VERSION, &request)?;
-            let topics =
-                response.results.iter().flat_map(|dir| &dir.topics).filter(|it| it.name.0 == text(TOPIC));
-            Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.partition_size).sum::<i64>())
+            let sizes = response.results.iter().flat_map(|dir| &dir.topics).flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| ((topic.name.0.to_string(), it.partition_index), it.partition_size))
+            });
+            Ok(sizes.collect())
         };
-        self.0.iter().map(stored_by).sum()
+        self.0.iter().map(stored_by).collect()
+    }
+
+    /// Returns the total size of all replicas of the topic.
+    pub(super) fn stored_bytes(&self) -> io::Result<i64> {
+        let replicas = self.replica_sizes()?.into_iter().flatten();
+        Ok(replicas.filter(|((topic, _), _)| topic == TOPIC).map(|(_, size)| size).sum())
     }
 
     pub(super) fn under_replicated(&self) -> io::Result<usize> {
@@ -82,13 +95,18 @@ impl Cluster {
     }
 
     pub(super) fn create_topic(&self, partitions: i32) -> io::Result<()> {
+        self.create_named_topic(TOPIC, partitions, REPLICAS)?;
+        self.wait_for_full_isrs(partitions)
+    }
+
+    pub(super) fn create_named_topic(&self, name: &str, partitions: i32, replicas: i16) -> io::Result<()> {
         until(STEP_MAX, POLL_EVERY, || {
             require(self.metadata()?.brokers.len() == self.0.len(), "a broker is fenced")
         })?;
         let topic = CreatableTopic::default()
-            .with_name(text(TOPIC).into())
+            .with_name(text(name).into())
             .with_num_partitions(partitions)
-            .with_replication_factor(REPLICAS);
+            .with_replication_factor(replicas);
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(STEP_MAX.as_millis() as i32);
@@ -96,8 +114,7 @@ impl Cluster {
         require(
             response.topics.iter().all(|it| it.error_code == 0),
             &format!("CreateTopics failed: {response:?}"),
-        )?;
-        self.wait_for_full_isrs(partitions)
+        )
     }
 
     pub(super) fn wait_for_full_isrs(&self, partitions: i32) -> io::Result<()> {

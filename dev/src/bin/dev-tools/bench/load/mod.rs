@@ -9,6 +9,7 @@ pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod produce;
 pub(crate) mod scatter;
+pub(crate) mod skewed;
 pub(crate) mod transactions;
 
 use std::io;
