@@ -228,6 +228,7 @@ def test_unsafe_values_are_rejected(offline: ControlPlane, values: Json, message
     ("config: {log.flush.interval.messages: %s}", "9223372036854775807"),
     ("config: {log.retention.bytes: %s}", "9007199254740993"),
     ("config: {sasl.oauthbearer.expected.audience: %s}", "0123"),
+    ("config: {cluster.balance.mode: %s}", "off"),
     ("commonLabels: {release: %s}", "2024.10"),
 ])
 def test_a_value_that_yaml_would_change_is_rejected_unless_it_is_quoted(offline: ControlPlane, place: str, text: str) -> None:
@@ -297,9 +298,29 @@ def test_the_apply_job_deletes_only_with_consent(offline: ControlPlane, consent:
     assert job["spec"]["template"]["spec"]["containers"][0].get("args") == args
 
 
+def test_balancing_is_on_unless_the_config_overrides_it(offline: ControlPlane) -> None:
+    for config, expected in (({}, ["on"]), ({"cluster.balance.mode": "advise"}, ["on", "advise"])):
+        assert re.findall(r"^ +cluster\.balance\.mode=(.*)", render(offline, {"config": config}), re.M) == expected
+
+
+@pytest.mark.parametrize(("values", "drain", "first_removable"), [
+    ({}, "true", None),
+    ({"brokers": {"replicas": 4}}, "true", "3"),
+    ({"brokers": {"replicas": 4}, "scaleDownGuard": {"drain": None}}, "true", "3"),
+    ({"brokers": {"replicas": 4}, "scaleDownGuard": {"drain": False}}, "false", None),
+    ({"brokers": {"replicas": 4}, "scaleDownGuard": {"enabled": False}}, None, None),
+    ({"brokers": {"replicas": 6}, "controllers": {"replicas": 5}}, "true", "5"),
+    ({"controllers": {"dedicated": True}, "replicationFactor": 2}, "true", "2"),
+])
+def test_only_a_broker_that_can_have_been_removed_is_uncordoned(offline: ControlPlane, values: Json, drain: str | None, first_removable: str | None) -> None:
+    jobs = [it["spec"]["template"]["spec"] for (kind, _), it in objects_of(render(offline, values)).items() if kind == "Job"]
+    variables = {it["name"]: it.get("value") for job in jobs for it in job["containers"][0]["env"]}
+    assert (variables.get("DRAIN"), variables.get("FIRST_REMOVABLE_ID")) == (drain, first_removable)
+
+
 def test_rollouts_and_scaling_lose_no_record_and_fail_no_write(api: ControlPlane, network: Network) -> None:
     release = Release(api, network, "plain")
-    release.helm("install", values={})
+    release.helm("install", values={"scaleDownGuard": {"drain": False}})
     release.roll_out()
     assert list(release.pods) == BROKERS
     release.helm("test")
@@ -319,27 +340,31 @@ def test_rollouts_and_scaling_lose_no_record_and_fail_no_write(api: ControlPlane
     release.helm("upgrade", values={"brokers": {"replicas": 4}})
     assert release.roll_out() == []
     ottla(client, "cluster balance --yes")
-    release.helm("upgrade", values={}, succeeds=False)
+    release.helm("upgrade", values={"scaleDownGuard": {"drain": False}}, succeeds=False)
     assert "Broker 3 still has replicas" in release.job_logs.pop("kafka-guard")
     release.helm("rollback", "1", succeeds=False)
     assert "Broker 3 still has replicas" in release.job_logs.pop("kafka-guard")
     assert release.get("statefulsets/kafka-broker")["spec"]["replicas"] == 4
     # Helm leaves a rejected rollback pending, which blocks upgrades until a rollback to the deployed revision.
     release.helm("rollback", "4")
-    ottla(client, "cluster decommission 3 --yes")
+    # A deleted topic that can be restored makes the decommission fail.
+    ottla(client, "topics create kept --replica-assignment 3 -c deletion.grace.ms=600000")
+    ottla(client, "topics delete kept --yes")
+    release.helm("upgrade", values={}, succeeds=False)
+    assert "kept" in release.job_logs.pop("kafka-guard") and release.get("statefulsets/kafka-broker")["spec"]["replicas"] == 4
+    ottla(client, "topics purge kept --yes")
     release.helm("upgrade", values={})
+    assert "Decommissioning the brokers [3]" in release.job_logs["kafka-guard"]
     assert release.roll_out() == [] and sorted(release.pods) == BROKERS
-    ottla(client, "cluster decommission 3 --yes")
     release.helm("test")
+    ottla(client, "cluster decommission 3 --yes")
 
     shutil.rmtree(network.directory / "data-kafka-broker-3")
     release.helm("upgrade", values={"brokers": {"replicas": 4}})
     assert release.roll_out() == []
-    uncordon = "configs delete --broker 3 cordoned.log.dirs"
-    assert uncordon in client.output("bash", "-c", "ottla cluster balance --dry-run 2>&1")
-    ottla(client, f"{uncordon} --yes")
-    until("the cordon is lifted", lambda: "cordoned" not in ottla(client, "cluster log-dirs"))
-    assert any(3 in it["to"] for it in json.loads(ottla(client, "cluster balance --yes --json"))["moves"])
+    assert "Lifted the cordon of broker 3" in release.job_logs["kafka-uncordon"]
+    ottla(client, "configs set --broker-defaults cluster.balance.interval.ms=500")
+    until("the cluster fills the broker by itself", lambda: "orders" in ottla(client, "cluster log-dirs --broker 3 --topic orders --json"), every=0.5)
     traffic.stop()
     traffic.check_records()
 

@@ -22,6 +22,7 @@ clusterDomain: cluster.local
 # For new topics, including the internal ones. min.insync.replicas starts at 2 if this is at least 3.
 replicationFactor: 3
 # More settings of server.properties, such as `num.partitions: 6`. Passwords, keys and JAAS settings go into a Secret, not the ConfigMap.
+# The chart turns balancing on. `cluster.balance.mode: advise` overrides that.
 config: {}
 # text or json.
 logFormat: text
@@ -145,11 +146,13 @@ apply:
   # compacted topic. Otherwise they fail the Job.
   allowDataLoss: false
 
-# Rejects an upgrade or rollback that removes a broker with replicas. It needs a cluster that responds.
+# Keeps an upgrade or rollback from removing a broker with replicas. It needs a cluster that responds.
 scaleDownGuard:
   enabled: true
+  # Decommissions such brokers first, and lifts their cordons when they return. If false, the change is rejected.
+  drain: true
 
-# The apply, guard and test Jobs.
+# The apply, guard, uncordon and test Jobs.
 jobs:
   resources:
     requests: {cpu: 50m, memory: 64Mi}

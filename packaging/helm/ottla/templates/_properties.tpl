@@ -23,6 +23,7 @@ share.coordinator.state.topic.replication.factor={{ $factor }}
 min.insync.replicas={{ $minIsr }}
 transaction.state.log.min.isr={{ $minIsr }}
 share.coordinator.state.topic.min.isr={{ $minIsr }}
+cluster.balance.mode=on
 {{ include "ottla.providerProperties" . }}
 {{- if .Values.tls.secretName }}
 ssl.keystore.type=PEM

@@ -1,7 +1,14 @@
 {{- /* Each Job runs the script of its name. The guard runs before the release's objects change, so it mounts no ConfigMap. */}}
 {{- $hooks := dict "test" "test" }}
+{{- /* An upgrade with --reuse-values can lack the value. */}}
+{{- $drains := dig "drain" true .Values.scaleDownGuard }}
+{{- /* validate.yaml rejects values that remove a broker with a lower id. */}}
+{{- $firstRemovable := max .Values.replicationFactor (ternary 0 .Values.controllers.replicas .Values.controllers.dedicated) }}
 {{- if .Values.scaleDownGuard.enabled }}
 {{- $_ := set $hooks "guard" "pre-upgrade,pre-rollback" }}
+{{- if and $drains (gt (int .Values.brokers.replicas) $firstRemovable) }}
+{{- $_ := set $hooks "uncordon" "post-upgrade,post-rollback" }}
+{{- end }}
 {{- end }}
 {{- if .Values.apply.resources }}
 {{- /* After a rollback, --prune would delete the topics that the newer revision added. */}}
@@ -18,10 +25,15 @@ metadata:
   annotations:
     helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: before-hook-creation
+    {{- if eq $job "uncordon" }}
+    # New topics of the apply Job must find the brokers open.
+    helm.sh/hook-weight: "-1"
+    {{- end }}
 spec:
-  # A rollout can interrupt `ottla apply`, which is safe to repeat.
-  backoffLimit: {{ ternary 3 0 $isApply }}
-  activeDeadlineSeconds: {{ ternary 3600 240 $isApply }}
+  {{- $followsRollout := has $job (list "apply" "uncordon") }}
+  # A rollout can interrupt the Jobs that follow an upgrade, which are safe to repeat.
+  backoffLimit: {{ ternary 3 0 $followsRollout }}
+  activeDeadlineSeconds: {{ ternary 86400 (ternary 3600 240 $followsRollout) (and $drains (eq $job "guard")) }}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
@@ -46,6 +58,12 @@ spec:
             - {name: VOTER_IDS, value: {{ regexReplaceAll "@[^,]*,?" (include "ottla.voters" .) " " | trim | quote }}}
             - {name: BOOTSTRAP_SERVERS, value: {{ include "ottla.bootstrapServers" . | quote }}}
             - {name: SERVICE, value: "{{ include "ottla.serviceHost" . }}:9092"}
+            {{- if eq $job "guard" }}
+            - {name: DRAIN, value: {{ quote $drains }}}
+            - {name: BROKER_PODS, value: "{{ include "ottla.name" . }}-broker"}
+            {{- else if eq $job "uncordon" }}
+            - {name: FIRST_REMOVABLE_ID, value: {{ quote $firstRemovable }}}
+            {{- end }}
             {{- if and $isApply .Values.tls.superUsers (not .Values.sasl.secretName) }}
             - {name: PRINCIPAL, value: {{ print "User:" (first .Values.tls.superUsers) | quote }}}
             {{- end }}
