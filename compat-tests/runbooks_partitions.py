@@ -53,6 +53,24 @@ def test_partition_offline(book: Runbook) -> None:
     book.finish()
 
 
+def test_move_stalled(book: Runbook) -> None:
+    planner, leaving, target = book.configure(3, properties={"cluster.balance.interval.ms": 200})
+    book.start("1:2", records=20, size=LARGE)
+    for gives_up in (True, False):
+        book.ottla("cluster drain 2 --throttle 100KB --detach --yes")
+        until("the move starts", lambda: TOPIC in book.ottla("reassign list"))
+        target.stop()
+        book.until_diagnosed("BALANCE_STALLED", on=planner)
+        assert "broker 3" in book.run("--status", status=None)
+        if gives_up:
+            book.run("--cancel", append="--yes")
+            until("the move is cancelled", lambda: TOPIC not in book.ottla("reassign list"))
+        target.start()
+    book.ottla("cluster drain 2 --yes")
+    until("the replica has left", lambda: not (leaving.data / PARTITION).exists())
+    book.finish()
+
+
 def test_hanging_transaction(book: Runbook) -> None:
     _, broker = book.configure(properties={"transaction.partition.verification.enable": "false"})
     book.start("2:1")

@@ -119,6 +119,7 @@ def test_the_overview_shows_health_brokers_the_quorum_and_live_charts(console):
     rows = console.rows()
     assert [row[:2] for row in rows[:3]] == [[f"Broker {n}", "Online"] for n in (1, 2, 3)]
     assert sorted(row[1] for row in rows[3:]) == ["Follower", "Follower", "Leader"]
+    console.reload_until("every broker has traffic", lambda _: all(row[8][0] in "123456789" for row in console.rows()[:3]))
     for series in ("bytes_in", "bytes_out", "records_in", "produce_latency"):
         legend = console.page.locator(f"[data-series={series}]")
         until(f"{series} is above zero", lambda legend=legend: legend.inner_text()[0] in "123456789")
@@ -262,6 +263,51 @@ def test_a_reassignment_shows_its_progress(console, cluster):
         finally:
             mover.send_signal(signal.SIGINT)
     console.reload_until("the move is cancelled", lambda _: not console.rows())
+
+
+def test_the_balance_page_follows_the_advice_a_goal_and_its_stall(tab, ends):
+    cluster = ends(Cluster("console-balance", properties={"cluster.balance.interval.ms": 200}))
+    enable_http(cluster.node(2))
+    cluster.start()
+    create_topics(cluster, "orders", assignment=[[1, 2]] * 3)
+    fill(cluster, "orders", [bytes(100_000)] * 180, partitions=3)
+    console = tab(cluster.node(2))
+    console.open()
+    console.reload_until("the disks are measured", lambda _: all(re.fullmatch(r"\d+% of [\d.]+ .iB", row[7]) for row in console.rows()[:3]))
+    console.open("/topics/reassignments")
+    console.reload_until("balancing is advised", lambda text: "1.50 × the mean" in text and "would move 2 partitions" in text)
+    assert console.page.inner_text("h1") == "Balance" and not console.rows()
+
+    cli(cluster, "cluster", "drain", "2", "--throttle", "200KB", "--detach", "--yes")
+    console.reload_until("the moves have an estimate", lambda text: re.search(r"Time left\s+\d", text) and len(console.rows()) > 1)
+    goal, move = console.rows()[:2]
+    assert goal[:2] == ["drain broker 2", "Active"]
+    assert (move[0], move[2:4], move[7]) == ("orders", ["3", "2"], "empties a leaving broker")
+    cluster.node(3).stop()
+    console.reload_until("the stall has a cause", lambda text: "BALANCE_STALLED" in text and any("Stalled" in "".join(row) for row in console.rows()))
+    cluster.start()
+    cli(cluster, "cluster", "balance", "--cancel", "--yes")
+    console.reload_until("only the cancelled goal is left", lambda _: [row[1].split()[0] for row in console.rows()] == ["Cancelled"])
+
+
+def test_pages_say_that_the_planning_broker_does_not_respond(tab, ends):
+    # The long lease keeps the controller from fencing the planning broker, which has the lowest id.
+    cluster = ends(Cluster("console-no-planner", nodes=2, controllers=1, properties={"broker.lease.ms": 60_000, "broker.session.timeout.ms": 120_000}))
+    controller, planner = cluster.nodes
+    planner.properties["node.id"] = 0
+    planner.write_config()
+    enable_http(controller)
+    cluster.start()
+    console = tab(controller)
+    console.open("/topics/reassignments")
+    console.reload_until("the status is shown", lambda text: "Broker 0 plans the moves" in text)
+    planner.pause()
+    try:
+        text = console.open("/topics/reassignments")
+        assert "Cannot show the status of balancing" in text and "No partition is moving" in text
+        assert "Disk use and traffic are unknown" in console.open() and "Metadata quorum" in console.text()
+    finally:
+        planner.resume()
 
 
 def test_lists_are_searched_sorted_and_paged(tab, cluster):
@@ -648,6 +694,7 @@ def test_users_act_under_their_acls_and_learn_which_permission_is_missing(tab, s
     assert "needs the Delete permission on topic load" in user.submit("Delete topic", confirm="load")
     user.open("/topics/new")
     assert "needs the Create permission on topic mine" in user.submit("Create topic", name="mine")
+    assert "needs the Describe permission on the cluster" in user.open("/topics/reassignments")
     for path, operation in [("/acls", "Describe"), ("/users", "Describe"), ("/clients", "Describe"), ("/quotas", "DescribeConfigs")]:
         assert f"needs the {operation} permission on the cluster" in user.open(path)
     assert f"needs the Describe permission on group {SHOWN_GROUP}" in user.open("/group", group=AWKWARD_GROUP)

@@ -4,7 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from rig.admin import create_topics
 from rig.cluster import Cluster
-from rig.diagnosis import command_codes, until_diagnosed
+from rig.diagnosis import command_codes, until_diagnosed, until_shown
+from rig.load import fill
 from rig.prometheus import enable_http, node_get
 from rig.wait import until
 from test_cli_resources import Cli
@@ -58,3 +59,23 @@ def test_corruption_and_a_stray_log_on_another_broker_are_named(ends):
     until("a read finds the corruption", is_detected)
     until_diagnosed(first, "ONLY_REPLICA_CORRUPT", "STRAY_LOGS")
     assert "orders-0" in cli.run("cluster", "health", status=1).stdout and b"orders-0" in node_get(first, "/health/cluster").body
+
+
+def test_balancing_is_advised_and_its_pause_is_named_without_changing_the_status(ends):
+    cluster = ends(Cluster("diagnosis-balance", nodes=2, controllers=1, properties={"cluster.balance.interval.ms": 200}))
+    first, second = start(cluster)
+    cli = Cli("-b", second.bootstrap)
+    create_topics(cluster, "orders", assignment=[[1]] * 4)
+    fill(cluster, "orders", [bytes(100_000)] * 480, partitions=4)
+    assert until_diagnosed(second, "BALANCE_ADVISED") == {"BALANCE_ADVISED"}
+    until_shown(second, r"moving 2 partitions \(22\.\d MiB\)", "bytes from 2.00 to 1.00", "ottla cluster balance")
+    assert node_get(second, "/health/cluster").json()["status"] == "healthy" and "The cluster is healthy." in cli.run("cluster", "health").stdout
+
+    cli.run("configs", "set", "--topic", "orders", "follower.replication.throttled.replicas=*")
+    cli.run("configs", "set", "--broker", 2, "follower.replication.throttled.rate=1")
+    cli.run("reassign", "start", "orders", "-p", 0, "-r", 2, "--yes")
+    cli.run("configs", "set", "--broker-defaults", "cluster.balance.mode=on")
+    assert until_diagnosed(second, "BALANCE_PAUSED", without=["BALANCE_ADVISED"]) == {"BALANCE_PAUSED"}
+    until_shown(second, "Balancing is paused", "reassignment")
+    assert node_get(first, "/health/cluster").json()["status"] == "healthy"
+    assert "The cluster is unhealthy" not in first.since_start()

@@ -8,9 +8,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from rig import segments
 from rig.admin import answered, create_topics
 from rig.cluster import Cluster
-from rig.load import Load
+from rig.load import Load, fill
 from rig.prometheus import MONITORING, Prometheus, enable_http, node_get, promtool, scraped
 from rig.wait import until
+from test_cli_resources import Cli
 
 pytestmark = [pytest.mark.prometheus, pytest.mark.ottla_only("it has no HTTP listener")]
 
@@ -159,6 +160,34 @@ def test_alerts_health_and_logs_follow_faults(monitored):
     cluster.start()
     until("the alerts clear", lambda: not prometheus.firing() & FAULT_ALERTS)
     until("the cluster is healthy", lambda: all(node_get(node, "/health/cluster").status == 200 for node in cluster.nodes))
+
+
+def test_the_planning_broker_reports_advice_progress_and_a_stall(ends, tmp_path):
+    cluster = ends(Cluster("balance-metrics", controllers=1, properties={"cluster.balance.interval.ms": 200}))
+    for node in cluster.nodes:
+        enable_http(node)
+    cluster.start()
+    prometheus, cli = ends(Prometheus(tmp_path, cluster.nodes)), Cli("-b", cluster.node(1).bootstrap)
+    create_topics(cluster, "orders", assignment=[[1, 2]] * 3)
+    fill(cluster, "orders", [bytes(100_000)] * 180, partitions=3)
+    expect(prometheus, "round(ottla_balance_imbalance_ratio{kind='bytes'}, 0.5)", 1.5)
+    expect(prometheus, "round(ottla_balance_advised_bytes / 1e6)", 12)
+    expect(prometheus, "ottla_balance_paused + ottla_balance_remaining_moves + ottla_balance_running_moves", 0)
+
+    cli.run("cluster", "drain", 2, "--throttle", "200KB", "--detach", "--yes")
+    expect(prometheus, "ottla_balance_goals{state='active'}", 1)
+    expect(prometheus, "ottla_balance_remaining_moves", 3)
+    for name in ("running_moves", "remaining_bytes", "bytes_per_second", "eta_seconds"):
+        expect(prometheus, f"count(ottla_balance_{name} > 0)", 1)
+    checked = promtool("check", "metrics", stdin=node_get(cluster.node(1), "/metrics").body)
+    assert checked.returncode in (0, 3) and b"ottla_balance" not in checked.stderr
+
+    cluster.node(3).kill()
+    until("the alert fires", lambda: "BalanceStalled" in prometheus.firing())
+    cluster.start()
+    cli.run("cluster", "drain", 2, "--yes")
+    until("the alert clears", lambda: "BalanceStalled" not in prometheus.firing())
+    expect(prometheus, "sum(ottla_balance_goals) + sum(ottla_balance_remaining_bytes)", 0)
 
 
 def test_the_last_isr_member_of_a_partition_that_needs_both_replicas_must_not_stop(ends):
