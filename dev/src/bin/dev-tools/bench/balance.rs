@@ -31,6 +31,8 @@ const PROPERTIES: [(&str, &str); 2] =
 const REST: Duration = Duration::from_secs(10);
 const REST_WAIT_MAX: Duration = Duration::from_secs(300);
 const POLL_EVERY: Duration = Duration::from_millis(100);
+/// With a higher p99 at rest, the machine cannot sustain the load, and no ratio is valid.
+const SATURATED_MS: f64 = 1_000.0;
 
 /// Each ratio with its upper limit.
 const TARGETS: [(&str, f64); 4] =
@@ -109,6 +111,9 @@ fn measure(site: &Site) -> io::Result<Metrics> {
         within(&samples, window).for_each(|it| latencies.add(it.latency));
         latencies.quantile_ms(0.99)
     });
+    if p99_before > SATURATED_MS {
+        return Err(io::Error::other(format!("saturated before the moves: the p99 was {p99_before:.0} ms")));
+    }
     let bytes = after.bytes();
     let necessary = bytes.iter().sum::<f64>() / bytes.len() as f64;
     Ok(Metrics(vec![
