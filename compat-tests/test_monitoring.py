@@ -49,7 +49,7 @@ FAULT_ALERTS = {"NodeDown", "NoActiveController", "OfflinePartitions", "UnderMin
 @pytest.fixture(scope="module")
 def monitored(request, tmp_path_factory):
     """A cluster under load. `orders` has RECORDS old records in each of three partitions, and the group `billing` has read them all."""
-    cluster = Cluster("monitored")
+    cluster = Cluster("monitored", properties={"cluster.balance.interval.ms": 1000})
     for node in cluster.nodes:
         enable_http(node)
     cluster.start()

@@ -75,7 +75,7 @@ fn balancer_row(it: &MoveStatus) -> Vec<Cell> {
         },
         [Span::text(it.reason.describe())]
             .into_iter()
-            .chain(it.stall.as_deref().map(Span::muted))
+            .chain(it.stall.as_ref().map(|cause| Span::muted(&format!("({cause})"))))
             .collect::<Cell>(),
         Span::link("Explain", topic::explain_url(&it.topic, it.partition)),
     ]
