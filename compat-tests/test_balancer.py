@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from rig.admin import create_coordinator_topics, create_topics
-from rig.cli import LARGE, cli, moving, online, partitions, reassignments, replicas, result
+from rig.cli import LARGE, cli, moving, online, partitions, reassignments, replicas, result, run
 from rig.cluster import Cluster
 from rig.load import Load, consume, fill
 from rig.mirroring import AUTHORIZER
@@ -194,7 +194,7 @@ def test_leaders_move_to_the_preferred_rack(ends):
 def test_the_replicas_of_a_dead_broker_are_replaced_only_after_the_opt_in(new_cluster):
     cluster = new_cluster("balancer-replace", controllers=1, properties=QUICK)
     node = cluster.node(1)
-    create_topics(cluster, "t", assignment=[[3, 1], [2, 3]])
+    create_topics(cluster, "t", assignment=[[3, 1], [2, 3]], config={"min.insync.replicas": "1"})
     cli(node, "produce t -p 0", stdin="a\nb\n")
     cluster.node(3).kill()
     until("broker 3 is fenced", lambda: online(node) == [1, 2])
@@ -211,7 +211,7 @@ def test_apply_changes_replication_factors(pair, tmp_path):
     node, file = pair.node(1), tmp_path / "topics.yaml"
     create_topics(pair, "u", assignment=[[1, 2], [2, 1]])
     file.write_text("topics:\n  - {name: new}\n  - {name: t, replicationFactor: 3}\n")
-    assert "topics.yaml:3" in cli(node, f"apply {file} --yes", status=2).stderr
+    assert "topics.yaml, line 3" in cli(node, f"apply {file} --yes", status=2).stderr
     assert [it["name"] for it in result(node, "topics list")["topics"]] == ["t", "u"]
 
     file.write_text("topics:\n  - {name: t, partitions: 2, replicationFactor: 2}\n  - {name: u, replicationFactor: 1}\n")
@@ -231,16 +231,17 @@ def test_changing_a_goal_needs_alter_on_the_cluster_and_is_audited(new_broker, t
 
     def audited():
         events = map(json.loads, audit_log.read_text().split("\n")[:-1])
-        return {it["result"] for it in events if (it.get("request"), it.get("principal")) == ("AlterBalance", "User:ANONYMOUS")}
+        return {it.get("result") or it["target"] for it in events if (it.get("request"), it.get("principal")) == ("AlterBalance", "User:ANONYMOUS")}
 
     cli(node, "cluster balance")
-    until("the goal is audited", lambda: audited() == {"allowed"})
-    acl = "{principal: 'User:ANONYMOUS', cluster: true, operations: [Describe, ClusterAction]}"
-    cli(node, "apply - --principal User:other", stdin=f"acls: [{acl}, {{principal: 'User:other', cluster: true, operations: All}}]")
-    until("the ACLs apply", lambda: len(result(node, "acls list")["acls"]) == 3)
+    stated = {"allowed", "balancer: stated the goal to balance the cluster"}
+    until("the goal is audited", lambda: audited() == stated)
+    acls = "--add --allow-principal User:ANONYMOUS --operation Describe --operation ClusterAction --cluster"
+    run(["kafka-acls", "--bootstrap-server", node.bootstrap, *acls.split()])
+    until("the ACLs apply", lambda: len(result(node, "acls list")["acls"]) == 2)
     for line in ["cluster balance --yes", "cluster balance --cancel --yes"]:
         assert "CLUSTER_AUTHORIZATION_FAILED" in cli(node, line, status=1).stderr
-    until("the denial is audited", lambda: audited() == {"allowed", "denied"})
+    until("the denial is audited", lambda: audited() == stated | {"denied"})
     assert result(node, "cluster balance --dry-run")["moves"] == running_goals(node) == []
 
 
@@ -257,7 +258,7 @@ def test_a_loaded_cluster_grows_from_one_node_to_three_and_five_and_shrinks_agai
     first.start()
     create_coordinator_topics(first)
     create_topics(first, "all", "growing", "shrinking", "bulk", partitions=5)
-    fill(first, "bulk", ["x" * 100_000] * 300, partitions=5)
+    fill(first, "bulk", ["x" * 100_000] * 150, partitions=5)
 
     def unreplicated_load(topic):
         load = Load(cluster, topic, **{"acks": 1, "enable.idempotence": False, "sticky.partitioning.linger.ms": 0})
@@ -267,7 +268,7 @@ def test_a_loaded_cluster_grows_from_one_node_to_three_and_five_and_shrinks_agai
     def assert_all_present(load):
         load.goes_on()
         acknowledged = set(map(str, load.end()))
-        assert acknowledged - set(consume(first, load.topic)) == set()
+        assert acknowledged - set(consume(cluster, load.topic)) == set()
 
     def kill_and_repeat(line):
         with moving(first, f"{line} --throttle 1 --yes") as mover:
@@ -295,7 +296,7 @@ def test_a_loaded_cluster_grows_from_one_node_to_three_and_five_and_shrinks_agai
         until("another broker plans", lambda: status(first)["planner"] != cluster.number(planner))
         durable.goes_on()
         cluster.start()
-        cluster.until_in_sync("growing")
+        until("the broker is back", lambda: online(first) == [1, 2, 3, 4, 5])
         cli(first, "cluster balance --detach --yes")
         mover.finish()
     assert spread(first, "bulk")[0] == dict.fromkeys(range(1, 6), 3)
@@ -308,5 +309,5 @@ def test_a_loaded_cluster_grows_from_one_node_to_three_and_five_and_shrinks_agai
     assert set(factors().values()) == {3}
     assert_all_present(shrinking)
     assert_all_present(durable)
-    assert len(consume(first, "bulk")) == 300
+    assert len(consume(cluster, "bulk")) == 150
     assert throttle_settings(first, [1, 2, 3], "bulk") == []

@@ -219,7 +219,7 @@ async fn plan_when_ready(
 
 fn is_starting(error: &AdminError) -> bool {
     error.is_retriable()
-        || matches!(error, AdminError::Kafka(it) if it.code == ErrorCode::InvalidReplicationFactor)
+        || matches!(error, AdminError::Kafka(it) if matches!(it.code, ErrorCode::InvalidReplicationFactor | ErrorCode::InvalidReplicaAssignment))
 }
 
 async fn connect_and_plan(

@@ -135,7 +135,7 @@ impl Output {
 
     /// Progress whose estimate comes from [`Progress::set_detail`].
     pub(in crate::cli) fn detailed_progress(&self, label: &str) -> Progress {
-        Progress::new("{prefix} [{bar:20}] {percent}%{wide_msg}", label, 1)
+        Progress::new("{prefix} [{bar:10}] {percent}%{wide_msg}", label, 1)
     }
 
     /// Reports the error of a command, and returns its exit status.

@@ -19,7 +19,7 @@ use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long a broker's metadata may trail the status.
-const METADATA_LAG_MAX: Duration = Duration::from_secs(10);
+const METADATA_LAG_MAX: Duration = Duration::from_secs(3);
 const CANCEL_WAIT: Duration = Duration::from_secs(15);
 /// The cluster keeps a cancelled goal for longer than this, so a watch without such a gap cannot miss a cancellation.
 const GAP_MS_MAX: Ms = 60_000;
@@ -193,13 +193,12 @@ impl Watch<'_> {
             }
         }
         let bytes: u64 = goals.iter().map(|it| it.remaining.bytes).sum();
-        let partitions = goals.iter().map(|it| it.remaining.partitions + it.remaining.leaders).sum();
+        let partitions: usize = goals.iter().map(|it| it.remaining.partitions + it.remaining.leaders).sum();
         self.total_bytes = self.total_bytes.max(bytes);
-        let mut detail = format!("{} and {} left", counted(partitions, "partition"), HumanBytes(bytes));
-        if let Some(seconds) = status.seconds_left {
-            detail += &format!(", {}", estimate(seconds, status.copy_rate));
-        }
-        self.progress.set_detail(&detail);
+        // A narrow terminal omits the end.
+        let time = status.seconds_left.map(|seconds| format!("{}, ", estimate(seconds, status.copy_rate)));
+        let (time, partitions) = (time.unwrap_or_default(), counted(partitions, "partition"));
+        self.progress.set_detail(&format!("{} left, {time}{partitions}", HumanBytes(bytes)));
         self.progress.set(self.total_bytes - bytes, self.total_bytes.max(1));
     }
 
