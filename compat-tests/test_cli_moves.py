@@ -117,5 +117,6 @@ def test_racks_on_only_some_brokers_are_rejected(ends):
     cluster.node(2).write_config()
     cluster.start()
     until("both brokers are online", lambda: online(cluster.node(1)) == [1, 2])
+    create_topics(cluster, "t", assignment=[[1]])
     for line in ["cluster balance --yes", "topics alter --all -r 2 --yes"]:
         assert "Broker 2 has a rack, but broker 1 has none" in cli(cluster.node(1), line, status=1).stderr
