@@ -100,7 +100,8 @@ pub(super) async fn rearrange(
     };
     let plan = GoalPlan::new(out, client, &status, objectives, args.throttle).await?;
     let (summary, bytes, dir_moves) = (plan.show(out), plan.bytes, plan.dir_moves.clone());
-    if !plan.is_running && (!plan.moves.is_empty() || !dir_moves.is_empty()) {
+    let has_plan = !plan.moves.is_empty() || !dir_moves.is_empty();
+    if !plan.is_running && has_plan {
         out.confirm(args.confirmation, &format!("Reassign {summary}?"))?;
     }
     let Outcome { moves, leaders_elected } =
@@ -123,11 +124,11 @@ pub(super) async fn rearrange(
         let (moved, leaders) =
             (counted(moves.len(), "partition"), counted(leaders_elected, "preferred leader"));
         out.line(&match () {
-            () if moves.is_empty() && dir_moves.is_empty() && leaders_elected == 0 => {
-                "Nothing to move.".to_owned()
-            }
+            () if !has_plan && moves.is_empty() && leaders_elected == 0 => "Nothing to move.".to_owned(),
             () if dry_run => "Dry run: nothing was changed.".to_owned(),
             () if args.detach => format!("The cluster is moving the replicas. {FOLLOW_HINT}."),
+            // The metadata shows neither log directories nor the topics that the user may not describe.
+            () if moves.is_empty() && leaders_elected == 0 => "The cluster has reached the goal.".to_owned(),
             () => format!("Reassigned {moved} and elected {leaders}."),
         });
     });

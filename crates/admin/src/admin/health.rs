@@ -286,8 +286,18 @@ impl Diagnosis {
 
 /// False for what a broker reports about other nodes or the whole cluster.
 fn concerns_reporter(code: Code) -> bool {
-    use Code::{BalanceAdvised, BalancePaused, BalanceStalled, BalanceWaitsForUpgrade, NodeExited};
-    !matches!(code, NodeExited | BalanceStalled | BalanceWaitsForUpgrade | BalancePaused | BalanceAdvised)
+    use Code::{
+        BalanceAdvised, BalancePaused, BalanceStalled, BalanceWaitsForUpgrade, BrokerCordoned, NodeExited,
+    };
+    !matches!(
+        code,
+        NodeExited
+            | BalanceStalled
+            | BalanceWaitsForUpgrade
+            | BalancePaused
+            | BrokerCordoned
+            | BalanceAdvised
+    )
 }
 
 /// Up to `count` items, in their order. Further partitions of a topic are dropped first, so that one topic cannot hide the others.

@@ -155,11 +155,8 @@ impl<'a> Rounds<'a> {
         let old_nodes =
             image.nodes_without_balancer(quorum.voters.iter().map(|it| it.id).chain(quorum.leader));
         // A broker of an older release would close the connection.
-        let requests = if old_nodes.is_empty() {
-            planner.requests(image, &settings, self.now())
-        } else {
-            BTreeMap::new()
-        };
+        let requests =
+            if old_nodes.is_empty() { planner.requests(image, self.now()) } else { BTreeMap::new() };
         let responses = join_all(requests.iter().map(|(id, request)| self.collect(*id, request))).await;
         let (image, now, wall_clock) =
             (Arc::clone(&self.balancer.images.borrow()), self.now(), self.balancer.env.clock.now());

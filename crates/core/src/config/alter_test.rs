@@ -45,6 +45,13 @@ fn keys_that_topics_had_in_an_older_kafka_do_not_keep_others_from_being_changed(
 }
 
 #[test]
+fn the_balancers_settings_are_accepted_only_for_all_brokers() {
+    let mode = [("cluster.balance.mode", "on")];
+    assert!(refused(Resource::Broker, &mode).1.contains("only for all brokers"));
+    assert!(validate(&node(), Resource::AllBrokers, &Props::new(), &props(&mode)).is_ok());
+}
+
+#[test]
 fn brokers_are_refused_with_invalid_request() {
     let (code, message) = refused(Resource::Broker, &[("num.partitions", "3")]);
     assert_eq!(code, ErrorCode::InvalidRequest);

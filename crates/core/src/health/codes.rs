@@ -211,6 +211,9 @@ codes! {
     BalancePaused = "BALANCE_PAUSED", Info, None,
         "Balancing is paused",
         "It resumes by itself when the cause has ended. `ottla cluster balance --status` shows what is left to do.";
+    BrokerCordoned = "BROKER_CORDONED", Info, None,
+        "Running brokers are empty and cordoned, so they get no replicas",
+        "Stop a broker that was meant to leave. To use it, run `ottla configs delete --broker ID cordoned.log.dirs`.";
     BalanceAdvised = "BALANCE_ADVISED", Info, None,
         "Moving replicas or leaders would balance the cluster",
         "Run `ottla cluster balance`, or set cluster.balance.mode=on to balance continuously.";

@@ -91,6 +91,7 @@ fn measure(work: &DirWork, partitions: &[Arc<Partition>]) -> Option<(DirLoad, Ve
     let space =
         disk.used_space(path).and_then(|used| Ok((used, used.saturating_add(disk.free_space(path)?))));
     let (used, capacity) = space.map_or((0, -1), |(used, capacity)| (signed(used), signed(capacity)));
+    let deleting = signed(work.dir.bytes_awaiting_deletion());
     let (mut replicas, mut futures) = (Vec::with_capacity(partitions.len()), Vec::new());
     for partition in partitions {
         let metrics = ReplicaMetrics::new(partition);
@@ -115,5 +116,8 @@ fn measure(work: &DirWork, partitions: &[Arc<Partition>]) -> Option<(DirLoad, Ve
         replicas.push(ReplicaLoad { bytes: signed(bytes), log_end_offset, bytes_in, bytes_out, ..replica });
     }
     let (id, path) = (work.dir.id().unwrap_or(Uuid::nil()), path.to_string_lossy().into_owned());
-    Some((DirLoad { id, path, capacity, used, is_cordoned: work.dir.is_cordoned(), replicas }, futures))
+    Some((
+        DirLoad { id, path, capacity, used, deleting, is_cordoned: work.dir.is_cordoned(), replicas },
+        futures,
+    ))
 }

@@ -8,7 +8,7 @@ use crate::cli::commands::moves::MoveArgs;
 use crate::cli::commands::output::{Confirmation, Output};
 use crate::cli::commands::{Context, goals, json};
 use crate::schema::balance::{
-    BalanceMode, BalanceStatus, BrokerStatus, GoalStatus, Imbalance, MoveStatus, Work,
+    BalanceMode, BalanceStatus, BrokerStatus, GoalStatus, Imbalance, MoveStatus, Objective, Work,
 };
 use crate::telemetry::text::{counted, id_list};
 
@@ -57,6 +57,10 @@ async fn cancel(out: &Output, client: &AdminClient, confirmation: Confirmation) 
     }
     if !dry_run {
         cancelled = goals::cancel(out, client, &[]).await?;
+        if cancelled.is_empty() && status.mode == BalanceMode::On {
+            // Its next moves may be about to start.
+            goals::cancel(out, client, &[Objective::Balance]).await?;
+        }
     }
     out.result(&json::CancelledGoals { dry_run, cancelled: &cancelled }, |out| {
         let verb = if dry_run { "Would cancel" } else { "Cancelled" };
@@ -67,7 +71,7 @@ async fn cancel(out: &Output, client: &AdminClient, confirmation: Confirmation) 
             _ => {}
         }
     });
-    if status.mode == BalanceMode::On {
+    if status.mode == BalanceMode::On && !dry_run {
         out.note("Continuous balancing resumes after a pause. To stop it, run `ottla configs set --broker-defaults cluster.balance.mode=advise`");
     }
     Ok(())
@@ -80,7 +84,10 @@ fn print_status(out: &Output, status: &BalanceStatus) {
     out.line(&format!("Mode: {} (broker {} plans)", status.mode.name(), status.planner));
     out.line(&format!("Busiest broker / mean: {}", ratios(status.imbalance)));
     if let Some(why) = &status.paused {
-        out.line(&format!("Paused: {why}"));
+        out.line(&format!("Balancing is paused: {why}"));
+    }
+    if let Some(why) = &status.replacement_blocked {
+        out.line(&format!("An offline broker cannot be replaced: {why}"));
     }
     if let Some(advice) = &status.advice {
         out.line(&format!(
@@ -151,7 +158,7 @@ fn broker_row(it: &BrokerStatus) -> Vec<String> {
     });
     let measured = |value: u64| it.is_measured.then_some(value);
     vec![
-        it.id.to_string(),
+        if it.is_cordoned { format!("{} (cordoned)", it.id) } else { it.id.to_string() },
         it.replicas.to_string(),
         it.leaders.to_string(),
         measured(it.bytes).map_or("-".to_owned(), |bytes| HumanBytes(bytes).to_string()),

@@ -25,6 +25,12 @@ pub fn balance_conditions(status: &BalanceStatus) -> Conditions {
     if let Some(reason) = status.paused.as_ref().filter(|_| wants_balance(status)) {
         conditions.add(Code::BalancePaused, reason);
     }
+    if let Some(cause) = &status.replacement_blocked {
+        conditions.add(Code::BalanceStalled, &format!("an offline broker cannot be replaced: {cause}"));
+    }
+    for broker in status.brokers.iter().filter(|it| it.is_measured && it.is_cordoned && it.replicas == 0) {
+        conditions.add(Code::BrokerCordoned, &format!("broker {}", broker.id));
+    }
     for goal in open_goals(status) {
         let is_listed = goal.objective == Objective::Balance && goal.blocked == status.paused;
         let (code, cause) = match &goal.blocked {
@@ -230,6 +236,27 @@ mod tests {
             "BALANCE_STALLED: the goal to drain broker 1 waits: no disk has space",
             "BALANCE_STALLED: orders-0 from [1] to [2]: broker 2 is offline",
             "BALANCE_STALLED: orders-0 to /b on broker 1: broker 2 is offline",
+        ];
+        assert_eq!(found(&status), expected);
+    }
+
+    #[test]
+    fn an_unused_broker_and_a_blocked_replacement_are_reported() {
+        let cordoned = |id, replicas| BrokerStatus {
+            id,
+            replicas,
+            is_measured: true,
+            is_cordoned: true,
+            ..BrokerStatus::default()
+        };
+        let status = BalanceStatus {
+            replacement_blocked: Some("t-0 is offline".to_owned()),
+            brokers: vec![cordoned(3, 1), cordoned(4, 0)],
+            ..BalanceStatus::default()
+        };
+        let expected = [
+            "BALANCE_STALLED: an offline broker cannot be replaced: t-0 is offline",
+            "BROKER_CORDONED: broker 4",
         ];
         assert_eq!(found(&status), expected);
     }

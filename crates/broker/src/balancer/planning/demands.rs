@@ -15,8 +15,10 @@ pub(super) struct Demands {
     pub(super) lost: BTreeSet<NodeId>,
     /// The wanted replication factors, each with its goal's key.
     pub(super) factors: BTreeMap<TopicId, (usize, String)>,
+    /// An operator has recently cancelled a goal. Continuous balancing could undo its moves at once, and without its cap.
+    pub(super) has_cancellation: bool,
     /// An operator has recently cancelled balancing, which suspends all moves that have no goal.
-    pub(super) is_suspended: bool,
+    is_suspended: bool,
     mode: BalanceMode,
     replaces: bool,
 }
@@ -31,6 +33,7 @@ impl Demands {
         let mut by_key = BTreeMap::new();
         goals.for_each(|goal| drop(by_key.insert(goal.objective.key(), goal)));
         let is_suspended = by_key.get(BALANCE_KEY).is_some_and(|it| it.cancelled.is_some());
+        let has_cancellation = by_key.values().any(|it| it.cancelled.is_some());
         by_key.retain(|_, goal| goal.cancelled.is_none());
         let leaving =
             by_key.iter().filter_map(|(key, it)| Some((it.objective.leaving_broker()?, key.clone())));
@@ -41,7 +44,7 @@ impl Demands {
         let (leaving, factors) = (leaving.collect_btree(), factors.collect_btree());
         lost.retain(|_| !is_suspended);
         let (mode, replaces) = (facts.settings.mode, facts.settings.replace_after_ms.is_some());
-        Demands { goals: by_key, leaving, lost, factors, is_suspended, mode, replaces }
+        Demands { goals: by_key, leaving, lost, factors, has_cancellation, is_suspended, mode, replaces }
     }
 
     pub(super) fn is_emptied(&self, broker: NodeId) -> bool {

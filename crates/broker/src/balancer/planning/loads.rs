@@ -28,7 +28,10 @@ pub(super) struct BrokerLoad {
 pub(super) struct Dir {
     pub(super) id: Uuid,
     pub(super) path: String,
+    /// Without the files that await their deletion. A disk would otherwise still look full after its replicas have left.
     pub(super) disk: Option<DiskUse>,
+    /// The bytes of those files.
+    pub(super) deleting: u64,
     pub(super) is_cordoned: bool,
     pub(super) replica_bytes: u64,
 }
@@ -72,12 +75,14 @@ impl BrokerLoad {
                 logs.insert((TopicId(it.topic_id), it.partition), replica);
                 replica_bytes = replica_bytes.saturating_add(bytes);
             }
-            let disk = (load.capacity > 0)
-                .then(|| DiskUse { used: bounded(load.used), capacity: bounded(load.capacity) });
+            let deleting = bounded(load.deleting).min(bounded(load.used));
+            let disk = DiskUse { used: bounded(load.used) - deleting, capacity: bounded(load.capacity) };
+            let disk = Some(disk).filter(|it| it.capacity > 0);
             dirs.push(Dir {
                 id: load.id,
                 path: load.path,
                 disk,
+                deleting,
                 is_cordoned: load.is_cordoned,
                 replica_bytes,
             });

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::demands::Demands;
 use self::goals::{Findings, GoalTracker};
 pub(super) use self::loads::Loads;
-use self::model::{Model, Proposals, needs_election};
+use self::model::{Model, Proposals, REPLACEMENT, needs_election};
 pub(super) use self::pace::COPY_RATE_MIN;
 use self::pace::{Pace, PacedCopy};
 use self::running::{MoveTracker, Moves, RunningMove};
@@ -41,6 +41,9 @@ use crate::telemetry::text::id_list;
 use crate::types::{BrokerEpoch, CollectBTree, Ms, NodeId, Offset, PartitionIndex, TopicId};
 
 pub(super) type Key = (TopicId, PartitionIndex);
+
+/// The shortest [`Period`].
+const PERIOD_MS: Ms = 1_000;
 
 /// The input of a round.
 pub(super) struct Facts<'a> {
@@ -131,7 +134,6 @@ impl Planner {
     pub(super) fn requests(
         &mut self,
         image: &MetadataImage,
-        settings: &Settings,
         now: Ms,
     ) -> BTreeMap<NodeId, CollectLoadRequest> {
         let mut copies = Vec::new();
@@ -150,7 +152,7 @@ impl Planner {
             }
         }
         self.limits = self.pace.limits(&copies);
-        self.period.is_ending = self.period.began.is_none_or(|began| now - began >= settings.tick_ms());
+        self.period.is_ending = self.period.began.is_none_or(|began| now - began >= PERIOD_MS);
         let requests = image.brokers().iter().filter(|it| it.is_active()).map(|it| {
             let copy_limit = self.limits.get(&it.id).map_or(-1, |it| i64::try_from(*it).unwrap_or(i64::MAX));
             (it.id, CollectLoadRequest { copy_limit, with_latency: self.period.is_ending })
@@ -237,6 +239,7 @@ impl Planner {
         }
 
         let mut findings = start_moves(&model, &moves, proposals, foreign.is_none(), &mut steps);
+        status.replacement_blocked = findings.blocked.remove(REPLACEMENT);
         findings.is_balanced = balances && moves.running.is_empty() && steps.is_empty();
         findings.blocked.extend(status.paused.clone().map(|why| (BALANCE_KEY.to_owned(), why)));
         findings.blocked.extend(
@@ -251,7 +254,8 @@ impl Planner {
             status.remaining.leaders += work.leaders;
             status.remaining.bytes += work.bytes;
         }
-        status.seconds_left = (self.copy_rate > 0).then(|| status.remaining.bytes.div_ceil(self.copy_rate));
+        let is_copying = self.copy_rate > 0 && moves.running.iter().any(|it| it.stall.is_none());
+        status.seconds_left = is_copying.then(|| status.remaining.bytes.div_ceil(self.copy_rate));
         status.goals = self.goals.update(facts, &occupied, findings, &mut steps);
         status.moves = moves.running.iter().map(|it| status::move_status(facts, it)).collect();
         self.running = moves.running;
@@ -275,8 +279,8 @@ impl Planner {
 
     /// Why continuous balancing waits, although a plan would be sound.
     fn unsettled(&self, facts: &Facts<'_>, demands: &Demands) -> Option<String> {
-        if demands.is_suspended {
-            return Some("an operator has recently cancelled its moves".to_owned());
+        if demands.has_cancellation {
+            return Some("an operator has recently cancelled moves".to_owned());
         }
         let has_joined = self.active.len() > 1 && facts.now - self.joined_at < facts.settings.settle_ms();
         let joined =
@@ -286,6 +290,9 @@ impl Planner {
 
     /// Adjusts the pace once for each period.
     fn pace_moves(&mut self, facts: &Facts<'_>, moves: &Moves) {
+        if !moves.running.is_empty() && moves.running.iter().all(|it| it.stall.is_some()) {
+            self.copy_rate = 0;
+        }
         let period = &mut self.period;
         period.had_moves |= !moves.running.is_empty() || !moves.ended.is_empty();
         // The bytes that moves had copied under the previous planning broker say nothing about the rate.
@@ -295,8 +302,7 @@ impl Planner {
         }
         let latencies =
             Vec::from_iter(facts.loads.0.iter().filter_map(|(id, it)| Some((*id, it.latency_us?))));
-        let length_ms =
-            period.began.map_or(0, |began| facts.now - began).clamp(1, 10 * facts.settings.tick_ms());
+        let length_ms = period.began.map_or(0, |began| facts.now - began).clamp(1, 10 * PERIOD_MS);
         let rate = period.copied_bytes.saturating_mul(1_000) / length_ms.unsigned_abs();
         if period.had_moves {
             self.pace.observe_moves(&latencies, rate);
@@ -353,6 +359,12 @@ fn start_moves(
                 findings
                     .blocked
                     .entry(proposal.goal.clone())
+                    .or_insert_with(|| model.lacks_space(proposal.index));
+            }
+            Admission::LacksSpace if proposal.reason == MoveReason::Replace => {
+                findings
+                    .blocked
+                    .entry(REPLACEMENT.to_owned())
                     .or_insert_with(|| model.lacks_space(proposal.index));
             }
             Admission::LacksSpace | Admission::Unsafe => continue,

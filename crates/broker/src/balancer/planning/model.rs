@@ -12,7 +12,10 @@ use crate::balance_plan::{
 use crate::controller::decide::balance::CORDON_KEY;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
 use crate::schema::balance::{BALANCE_KEY, MoveReason, Work};
-use crate::types::{CollectBTree, FastSet, NodeId};
+use crate::types::{CollectBTree, FastMap, FastSet, NodeId};
+
+/// Takes the place of a goal's key for the obstacles to replacing an offline broker.
+pub(super) const REPLACEMENT: &str = "replacement";
 
 /// The cluster as it will be when the running moves have ended.
 pub(super) struct Model<'a> {
@@ -72,8 +75,16 @@ impl<'a> Model<'a> {
         let (states, partitions) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut model = Model { facts, demands, ids, brokers, states, partitions };
         // A move that has just ended counts too: it tells the planner that balancing is in progress, and awaits its election.
-        let mut moving: FastSet<Key> = facts.image.balance_moves().map(|it| it.key()).collect();
-        facts.loads.0.values().for_each(|load| moving.extend(load.futures.keys()));
+        let marked = facts.image.balance_moves().map(|it| it.key());
+        let futures = facts.loads.0.values().flat_map(|load| load.futures.keys().copied());
+        let mut moving: FastMap<Key, Mobility> =
+            marked.chain(futures).map(|key| (key, Mobility::Fixed)).collect();
+        moving.extend(
+            running
+                .iter()
+                .filter(|it| it.needs_redirect)
+                .map(|it| (it.started.key(), Mobility::OnlyRequired)),
+        );
         for (number, topic) in facts.image.topics().iter().enumerate() {
             model.add_topic(number, topic, &racks, traffic, &moving);
         }
@@ -91,7 +102,7 @@ impl<'a> Model<'a> {
         topic: &'a Topic,
         racks: &[Option<&str>],
         traffic: &Traffic,
-        moving: &FastSet<Key>,
+        moving: &FastMap<Key, Mobility>,
     ) {
         let (facts, demands) = (self.facts, self.demands);
         let settings = facts.image.configs().of(&ConfigResource::topic(topic.name.clone()));
@@ -104,15 +115,12 @@ impl<'a> Model<'a> {
             let (size, [bytes_in, bytes_out]) = (facts.loads.size_of(key, partition), traffic.of(key));
             let staying = || partition.replicas.iter().filter(|id| !partition.removing.contains(id));
             let replicas: Vec<usize> = staying().map(|id| self.position(*id)).collect();
-            let mobility = match size {
-                _ if partition.is_reassigning() || partition.leader == NO_LEADER || moving.contains(&key) => {
-                    Mobility::Fixed
-                }
-                None => Mobility::Fixed,
-                Some(_) if opts_out || pause::is_degraded(facts, demands, partition) => {
-                    Mobility::OnlyRequired
-                }
-                Some(_) => Mobility::Free,
+            let mobility = match moving.get(&key) {
+                _ if size.is_none() || partition.leader == NO_LEADER => Mobility::Fixed,
+                Some(mobility) => *mobility,
+                None if partition.is_reassigning() => Mobility::Fixed,
+                None if opts_out || pause::is_degraded(facts, demands, partition) => Mobility::OnlyRequired,
+                None => Mobility::Free,
             };
             let factor = demands.factors.get(&topic.id).filter(|_| mobility != Mobility::Fixed);
             let lagging =
@@ -200,21 +208,23 @@ impl<'a> Model<'a> {
     }
 
     /// The keys of the goals that need a change of the partition.
-    fn goals_of(&self, index: usize) -> impl Iterator<Item = &String> {
+    fn goals_of(&self, index: usize) -> impl Iterator<Item = &str> {
         let (key, state) = self.states[index];
         let factor = self.demands.factors.get(&key.0).filter(|it| it.0 != state.replicas.len());
-        state.replicas.iter().filter_map(|id| self.demands.leaving.get(id)).chain(factor.map(|it| &it.1))
+        let emptied = state.replicas.iter().filter(|id| self.demands.is_emptied(**id));
+        let drains = emptied.map(|id| self.demands.leaving.get(id).map_or(REPLACEMENT, String::as_str));
+        drains.chain(factor.map(|it| it.1.as_str()))
     }
 
     fn block(&self, proposals: &mut Proposals, index: usize, why: impl Fn() -> String) {
         for goal in self.goals_of(index) {
-            proposals.obstacles.entry(goal.clone()).or_insert_with(&why);
+            proposals.obstacles.entry(goal.to_owned()).or_insert_with(&why);
         }
     }
 
     fn proposal(&self, planned: &PlannedMove) -> Proposal {
         let (index, to) = (planned.partition, Vec::from_iter(planned.to.iter().map(|it| self.ids[*it])));
-        let from = &self.states[index].1.replicas;
+        let from = origin(self.states[index].1);
         let removed = || from.iter().filter(|id| !to.contains(id));
         let drain = removed().find_map(|id| self.demands.leaving.get(id));
         let factor = self.demands.factors.get(&self.states[index].0.0).filter(|_| to.len() != from.len());
@@ -275,6 +285,11 @@ impl<'a> Model<'a> {
         work.partitions += usize::from(!is_leader_move);
         work.bytes += self.partitions[proposal.index].bytes * self.destinations(proposal).len() as u64;
     }
+}
+
+/// The replicas without those that a reassignment is adding.
+pub(super) fn origin(partition: &Partition) -> Vec<NodeId> {
+    partition.replicas.iter().copied().filter(|id| !partition.adding.contains(id)).collect()
 }
 
 pub(super) fn needs_election(partition: &Partition) -> bool {

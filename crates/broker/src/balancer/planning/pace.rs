@@ -1,7 +1,7 @@
 //! The copy limits. Each broker has a rate that rises while its producers' latency stays near its value without moves, and halves when
 //! it does not. A copy gets a share of the rates of its two brokers, on top of the partition's write rate, so that it always catches up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::NodeId;
 
@@ -30,12 +30,15 @@ pub(super) struct Pace {
     rates: BTreeMap<NodeId, f64>,
     /// Each broker's latency without moves, in microseconds.
     baselines: BTreeMap<NodeId, f64>,
+    /// The brokers whose last sample was too high. One such sample is often noise, so only the second lowers a rate.
+    suspects: BTreeSet<NodeId>,
 }
 
 impl Pace {
     /// Takes the latencies of a period without moves.
     pub(super) fn observe_rest(&mut self, latencies: &[(NodeId, u64)]) {
         self.rates.clear();
+        self.suspects.clear();
         latencies.iter().filter(|it| it.1 > 0).for_each(|&(id, latency)| self.adopt(id, latency));
     }
 
@@ -51,7 +54,11 @@ impl Pace {
         let mut suffering = Vec::new();
         for &(id, latency) in latencies.iter().filter(|it| it.1 > 0) {
             let baseline = *self.baselines.entry(id).or_insert(highest.unwrap_or(latency as f64));
-            suffering.extend((latency as f64 > baseline * LATENCY_FACTOR + LATENCY_MARGIN_US).then_some(id));
+            if latency as f64 <= baseline * LATENCY_FACTOR + LATENCY_MARGIN_US {
+                self.suspects.remove(&id);
+            } else if !self.suspects.insert(id) {
+                suffering.push(id);
+            }
         }
         // A busy follower shows in the latency of its leaders, not in its own.
         let clients = latencies.iter().filter(|it| it.1 > 0).count();
@@ -64,6 +71,8 @@ impl Pace {
             }
             let next = if is_widespread || suffering.contains(&id) {
                 (rate / 2.0).max(floor)
+            } else if latency > 0 && self.suspects.contains(&id) {
+                rate
             } else {
                 // A rate that is not used is not raised, or it would take many halvings to have an effect.
                 let raised = rate * if clients == 0 { 2.0 } else { 1.25 };
@@ -117,6 +126,8 @@ mod tests {
         pace.observe_rest(&[(1, 4_000), (2, 0)]);
         pace.observe_moves(&[(1, 5_000), (2, 0)], 16 * MIB);
         assert_eq!(limit(&pace, 0, None), 20 * MIB);
+        pace.observe_moves(&[(1, 9_000), (2, 0)], 20 * MIB);
+        assert_eq!(limit(&pace, 0, None), 20 * MIB, "one high sample may be noise");
         pace.observe_moves(&[(1, 9_000), (2, 0)], 20 * MIB);
         assert_eq!(limit(&pace, 0, None), 10 * MIB);
         (0..4).for_each(|_| pace.observe_moves(&[(1, 9_000), (2, 0)], MIB));

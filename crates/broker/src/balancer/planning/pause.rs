@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Facts;
 use super::demands::Demands;
-use crate::metadata::Partition;
+use crate::metadata::{Broker, Partition};
 use crate::types::NodeId;
 
 /// Pauses all moves. The operator's plan may conflict with ours, and it uses the same network and disks.
@@ -36,8 +36,14 @@ pub(super) fn silent_broker(facts: &Facts<'_>) -> Option<String> {
 }
 
 /// The brokers without a rack would count as one rack, so a few brokers could get a replica of every partition.
-pub(super) fn partial_racks(facts: &Facts<'_>, demands: &Demands) -> Option<String> {
-    let staying = || facts.image.brokers().iter().filter(|it| it.is_active() && !demands.is_emptied(it.id));
+pub(super) fn partial_racks(
+    facts: &Facts<'_>,
+    demands: &Demands,
+    occupied: &BTreeSet<NodeId>,
+) -> Option<String> {
+    let is_unused =
+        |it: &Broker| demands.is_emptied(it.id) || (it.is_cordoned() && !occupied.contains(&it.id));
+    let staying = || facts.image.brokers().iter().filter(|it| it.is_active() && !is_unused(it));
     let (with, without) =
         staying().find(|it| it.rack.is_some()).zip(staying().find(|it| it.rack.is_none()))?;
     Some(format!(
@@ -72,5 +78,5 @@ pub(super) fn against_balancing(
 ) -> Option<String> {
     let offline =
         offline_brokers(facts, demands, occupied).first().map(|id| format!("broker {id} is offline"));
-    offline.or_else(|| silent_broker(facts)).or_else(|| partial_racks(facts, demands))
+    offline.or_else(|| silent_broker(facts)).or_else(|| partial_racks(facts, demands, occupied))
 }

@@ -27,6 +27,10 @@ struct Cluster {
     now: Ms,
     /// The used bytes of each disk of 100 GiB, apart from the replicas.
     other_files: BTreeMap<NodeId, i64>,
+    /// The part of that which awaits its deletion.
+    deleting: BTreeMap<NodeId, i64>,
+    /// The bytes per second that producers write to each partition.
+    write_rate: i64,
     silent: Option<NodeId>,
 }
 
@@ -35,8 +39,16 @@ impl Cluster {
         let settings =
             Settings { mode, interval_ms: INTERVAL_MS, replace_after_ms: None, disk_max_percent: 80 };
         let (image, planner) = (MetadataImage::empty(), Planner::default());
-        let mut cluster =
-            Cluster { image, planner, settings, now: 0, other_files: BTreeMap::new(), silent: None };
+        let mut cluster = Cluster {
+            image,
+            planner,
+            settings,
+            now: 0,
+            other_files: BTreeMap::new(),
+            deleting: BTreeMap::new(),
+            write_rate: 0,
+            silent: None,
+        };
         (1..=4).for_each(|id| cluster.register(id, false));
         cluster.apply(TopicRecord { name: "t".into(), topic_id: TOPIC_ID });
         for partition_id in 0..12 {
@@ -70,13 +82,7 @@ impl Cluster {
     }
 
     fn state(&mut self, objective: Objective) {
-        self.apply(goal_record(&Goal {
-            objective,
-            topic_id: None,
-            throttle: None,
-            stated_at: 0,
-            cancelled: None,
-        }));
+        self.apply(goal_record(&goal(objective)));
     }
 
     fn reassign(&mut self, partition_id: i32, to: &[NodeId]) {
@@ -104,18 +110,25 @@ impl Cluster {
                 partition,
                 bytes,
                 log_end_offset: bytes,
+                bytes_in: if it.leader == id { self.write_rate * INTERVAL_MS / 1000 } else { 0 },
                 ..ReplicaLoad::default()
             }
         }));
         let used = replicas.iter().map(|it| it.bytes).sum::<i64>() + self.other_files.get(&id).unwrap_or(&0);
-        let dirs = vec![DirLoad { capacity: 100 * GIB, used, replicas, ..DirLoad::default() }];
+        let dirs = vec![DirLoad {
+            capacity: 100 * GIB,
+            used,
+            deleting: self.deleting.get(&id).copied().unwrap_or(0),
+            replicas,
+            ..DirLoad::default()
+        }];
         CollectLoadResponse { window_ms: INTERVAL_MS, dirs, ..CollectLoadResponse::default() }
     }
 
     /// Runs a round after `intervals`, and starts its moves.
     fn round(&mut self, intervals: Ms) -> (RoundSteps, BalanceStatus) {
         self.now += intervals * INTERVAL_MS;
-        let asked = self.planner.requests(&self.image, &self.settings, self.now).into_keys();
+        let asked = self.planner.requests(&self.image, self.now).into_keys();
         let loads = Loads::new(asked.filter(|id| self.silent != Some(*id)).map(|id| (id, self.load(id))));
         let (steps, status) =
             self.planner.round(&Facts::new(&self.image, &loads, self.settings, &[], self.now));
@@ -127,6 +140,10 @@ impl Cluster {
         }
         (steps, status)
     }
+}
+
+fn goal(objective: Objective) -> Goal {
+    Goal { objective, topic_id: None, throttle: None, stated_at: 0, cancelled: None }
 }
 
 fn copies(steps: &RoundSteps) -> Vec<NodeId> {
@@ -161,7 +178,9 @@ fn a_round_starts_only_a_few_moves_and_a_stalled_one_frees_its_slot() {
 fn continuous_balancing_pauses_and_says_why() {
     let shrunk =
         PartitionChangeRecord { topic_id: TOPIC_ID, isr: Some(vec![1]), ..PartitionChangeRecord::default() };
-    let causes: [(&str, &dyn Fn(&mut Cluster)); 5] = [
+    let cancelled = Goal { cancelled: Some("Ctrl-C".to_owned()), ..goal(Objective::Drain { broker: 4 }) };
+    let causes: [(&str, &dyn Fn(&mut Cluster)); 6] = [
+        ("an operator has recently cancelled", &|it| it.apply(goal_record(&cancelled))),
         ("broker 3 is offline", &|it| it.register(3, true)),
         ("a broker has recently started", &|it| it.register(3, false)),
         ("broker 2 does not report", &|it| it.silent = Some(2)),
@@ -231,6 +250,15 @@ fn an_offline_broker_is_replaced_only_after_the_configured_time() {
         });
     }
     assert!(cluster.round(4).0.is_empty());
+    cluster.other_files = BTreeMap::from([1, 2, 4].map(|id| (id, 90 * GIB)));
+    assert!(
+        cluster
+            .round(1)
+            .1
+            .replacement_blocked
+            .is_some_and(|why| why.contains("would fill every possible disk"))
+    );
+    cluster.other_files.clear();
     let (steps, _) = cluster.round(1);
     assert!(!steps.started.is_empty());
     assert!(
@@ -239,6 +267,55 @@ fn an_offline_broker_is_replaced_only_after_the_configured_time() {
             .iter()
             .all(|(it, _)| it.reason == MoveReason::Replace && it.to.len() == 2 && !it.to.contains(&3))
     );
+}
+
+#[test]
+fn a_move_that_awaits_a_leaving_replica_is_redirected() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.state(Objective::Drain { broker: 3 });
+    let (started, _) = cluster.round(1).0.started.remove(0);
+    let [staying, new] =
+        [true, false].map(|stays| *started.to.iter().find(|id| started.from.contains(id) == stays).unwrap());
+    cluster.register(staying, true);
+    let (partition_id, defaults) = (started.partition, PartitionChangeRecord::default());
+    cluster.apply(PartitionChangeRecord {
+        partition_id,
+        topic_id: TOPIC_ID,
+        leader: new,
+        isr: Some(vec![new, 3]),
+        ..defaults
+    });
+    let target = |steps: RoundSteps| {
+        steps.started.into_iter().find(|(it, _)| it.partition == partition_id).map(|(it, _)| it.to)
+    };
+    assert_eq!(target(cluster.round(20).0), None, "the broker may return");
+    cluster.state(Objective::Drain { broker: staying });
+    let to = target(cluster.round(1).0).unwrap();
+    assert!(to.len() == 2 && to.contains(&new) && !to.contains(&staying) && !to.contains(&3), "{to:?}");
+}
+
+#[test]
+fn files_that_await_their_deletion_are_no_reason_to_relieve_a_disk() {
+    for (deleting, needs_relief) in [(0, true), (10 * GIB, false)] {
+        let mut cluster = Cluster::new(BalanceMode::Advise);
+        (cluster.other_files, cluster.deleting) =
+            (BTreeMap::from([(1, 75 * GIB)]), BTreeMap::from([(1, deleting)]));
+        assert_eq!(cluster.round(1).1.advice.unwrap().reason == MoveReason::Disk, needs_relief);
+    }
+}
+
+#[test]
+fn a_cap_is_shared_only_among_as_many_copies_as_can_catch_up() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.write_rate = 600_000;
+    cluster.apply(goal_record(&Goal { throttle: Some(1_000_000), ..goal(Objective::Drain { broker: 3 }) }));
+    let started = copies(&cluster.round(1).0);
+    assert!(
+        !started.is_empty() && started.iter().all(|id| started.iter().filter(|it| *it == id).count() == 1),
+        "{started:?}"
+    );
+    let (steps, status) = cluster.round(20);
+    assert!(steps.started.is_empty(), "{status:?}");
 }
 
 #[test]

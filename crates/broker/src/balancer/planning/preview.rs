@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::demands::Demands;
-use super::model::{Model, is_cordoned};
+use super::model::{Model, is_cordoned, origin};
 use super::running::RunningMove;
 use super::traffic::Traffic;
 use super::{Facts, pause, status};
@@ -38,7 +38,7 @@ pub(super) fn preview(
             "broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
         )));
     }
-    if let Some(why) = pause::partial_racks(facts, &demands) {
+    if let Some(why) = pause::partial_racks(facts, &demands, &occupied) {
         // A drain may be urgent.
         if objectives.iter().any(|it| it.leaving_broker().is_none()) {
             return Err(rejected(&why));
@@ -76,7 +76,7 @@ pub(super) fn preview(
     preview.moves.extend(proposals.moves.into_iter().map(|it| {
         let (key, state) = model.states[it.index];
         let log_dir = it.log_dir.map(|(id, dir)| (id, facts.loads.0[&id].dirs[dir].path.clone()));
-        let (topic, from) = (facts.topic_name(key).to_owned(), state.replicas.to_vec());
+        let (topic, from) = (facts.topic_name(key).to_owned(), origin(state));
         PreviewMove { topic, partition: key.1, from, to: it.to, log_dir, reason: it.reason }
     }));
     Ok(preview)

@@ -17,8 +17,11 @@ pub(super) struct RunningMove {
     pub(super) source: NodeId,
     /// The size of one complete copy.
     pub(super) bytes: u64,
+    pub(super) write_rate: u64,
     pub(super) copies: Vec<NewCopy>,
     pub(super) stall: Option<String>,
+    /// Its copies are complete, and it waits for a replica that stays but whose broker is being emptied. It needs another target.
+    pub(super) needs_redirect: bool,
 }
 
 pub(super) struct NewCopy {
@@ -54,8 +57,8 @@ pub(super) struct Moves {
 /// What is remembered of a move between rounds.
 struct Progress {
     bytes_left: u64,
-    /// The lag is compared only from time to time, because it also falls briefly in a copy that never catches up.
-    checked: (Ms, Option<Offset>),
+    /// The fewest bytes and records that the copies have lacked. Both also fall briefly in a copy that never catches up.
+    lowest: (u64, Offset),
     advanced_at: Ms,
 }
 
@@ -80,39 +83,52 @@ impl MoveTracker {
                 moves.ended.push(started);
                 continue;
             };
-            let mut running = measure(facts, started, partition);
+            let mut running = measure(facts, started, partition, traffic.of(key)[0]);
             let (bytes_left, lag) =
                 (running.bytes_left(), running.copies.iter().map(|it| it.lag).sum::<Option<Offset>>());
             let first = Progress {
                 bytes_left: running.bytes_to_copy(),
-                checked: (facts.now, lag),
+                lowest: (u64::MAX, Offset::MAX),
                 advanced_at: facts.now,
             };
             let mut progress = before.unwrap_or(first);
             moves.copied_bytes +=
                 std::mem::replace(&mut progress.bytes_left, bytes_left).saturating_sub(bytes_left);
-            if facts.now - progress.checked.0 >= facts.settings.stall_ms() / 4 {
-                if lag.is_some_and(|lag| progress.checked.1.is_none_or(|before| lag < before)) {
-                    progress.advanced_at = facts.now;
+            match lag.map(|lag| (bytes_left.min(progress.lowest.0), lag.min(progress.lowest.1))) {
+                Some(lowest) if lowest != progress.lowest => {
+                    (progress.lowest, progress.advanced_at) = (lowest, facts.now)
                 }
-                progress.checked = (facts.now, lag);
+                // A copy falls behind while its broker is offline, and then makes progress from there.
+                None if outage(facts, &running, partition).is_some() => {
+                    (progress.lowest, progress.advanced_at) = ((u64::MAX, Offset::MAX), facts.now);
+                }
+                Some(_) | None => {}
             }
             let is_overdue = facts.now - progress.advanced_at >= facts.settings.stall_ms();
             running.stall = outage(facts, &running, partition).or_else(|| {
-                is_overdue
-                    .then(|| slowness(facts, &running, partition, demands.cap_of(&running.started), traffic))
+                is_overdue.then(|| slowness(facts, &running, partition, demands.cap_of(&running.started)))
             });
+            let is_long_offline = |id: &NodeId| {
+                offline_since.get(id).is_some_and(|at| facts.now - at >= facts.settings.stall_ms())
+            };
+            let (from, to) = (&running.started.from, &running.started.to);
+            let mut awaited = to.iter().filter(|id| from.contains(id) && !partition.isr.contains(id));
+            // A lower replication factor needs all replicas that stay, and the next plan chooses others.
+            let keeps_offline_replica = to.len() < from.len() && awaited.clone().any(is_long_offline);
+            running.needs_redirect = partition.is_reassigning()
+                && running.copies.iter().all(|it| partition.isr.contains(&it.broker))
+                && awaited.any(|id| demands.is_emptied(*id));
             let is_abandoned = |copy: &NewCopy| {
                 demands.is_emptied(copy.broker)
-                    || offline_since
-                        .get(&copy.broker)
-                        .is_some_and(|at| facts.now - at >= facts.settings.stall_ms())
+                    || is_long_offline(&copy.broker)
                     || (copy.bytes_left >= SMALL_REPLICA_BYTES && is_full(facts, copy))
             };
             if !demands.still_wants(&running.started)
                 || running.copies.iter().any(is_abandoned)
-                || (is_overdue && running.started.is_between_log_dirs())
+                || keeps_offline_replica
+                || (is_overdue && lag.is_none() && running.started.is_between_log_dirs())
             {
+                running.needs_redirect = false;
                 moves.to_cancel.push(key);
             }
             self.0.insert(key, progress);
@@ -139,7 +155,7 @@ fn is_running(facts: &Facts<'_>, started: &StartedMove, partition: &Partition) -
     started.destinations().any(|id| partition.is_on(id) && !has_arrived(id))
 }
 
-fn measure(facts: &Facts<'_>, started: StartedMove, partition: &Partition) -> RunningMove {
+fn measure(facts: &Facts<'_>, started: StartedMove, partition: &Partition, write_rate: u64) -> RunningMove {
     let (key, is_local) = (started.key(), started.is_between_log_dirs());
     let source = started.destinations().next().filter(|_| is_local).unwrap_or(partition.leader);
     let original = facts.loads.replica(source, key);
@@ -157,7 +173,15 @@ fn measure(facts: &Facts<'_>, started: StartedMove, partition: &Partition) -> Ru
             original.zip(copy).map(|(original, copy)| (original.log_end_offset - copy.log_end_offset).max(0));
         NewCopy { broker, dir, bytes_left: bytes.saturating_sub(copy.map_or(0, |it| it.bytes)), lag }
     });
-    RunningMove { source, bytes, copies: copies.collect(), stall: None, started }
+    RunningMove {
+        source,
+        bytes,
+        write_rate,
+        copies: copies.collect(),
+        stall: None,
+        needs_redirect: false,
+        started,
+    }
 }
 
 fn is_full(facts: &Facts<'_>, copy: &NewCopy) -> bool {
@@ -174,13 +198,7 @@ fn outage(facts: &Facts<'_>, running: &RunningMove, partition: &Partition) -> Op
 }
 
 /// The most likely reason why a move makes no progress.
-fn slowness(
-    facts: &Facts<'_>,
-    running: &RunningMove,
-    partition: &Partition,
-    cap: Option<u64>,
-    traffic: &Traffic,
-) -> String {
+fn slowness(facts: &Facts<'_>, running: &RunningMove, partition: &Partition, cap: Option<u64>) -> String {
     let started = &running.started;
     let is_behind = |it: &&NewCopy| started.is_between_log_dirs() || !partition.isr.contains(&it.broker);
     let Some(copy) = running.copies.iter().find(is_behind) else {
@@ -191,16 +209,16 @@ fn slowness(
             }
         };
     };
-    let (broker, [write_rate, _]) = (copy.broker, traffic.of(started.key()));
+    let broker = copy.broker;
     match cap {
         _ if is_full(facts, copy) => format!("the disk of broker {broker} is full"),
         _ if copy.lag.is_none() => {
             format!("broker {} or broker {broker} does not report its log", running.source)
         }
-        Some(cap) if write_rate > 0 => format!(
-            "the copy on broker {broker} does not catch up with the producers; all moves of a broker share the --throttle of {cap} \
+        Some(cap) => format!(
+            "the copy on broker {broker} does not catch up; all moves of a broker share the --throttle of {cap} \
              bytes/s, so run the command again with a higher one"
         ),
-        _ => format!("the copy on broker {broker} does not catch up with broker {}", running.source),
+        None => format!("the copy on broker {broker} does not catch up with broker {}", running.source),
     }
 }

@@ -26,7 +26,7 @@ impl Settings {
         }
     }
 
-    /// The time between two rounds while there is work, and between two changes of the copy limits.
+    /// The time between two rounds while there is work.
     pub(in crate::balancer) fn tick_ms(&self) -> Ms {
         self.interval_ms.min(1_000)
     }

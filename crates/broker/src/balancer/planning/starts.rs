@@ -6,16 +6,17 @@
 use std::collections::BTreeMap;
 
 use super::loads::percent;
-use super::model::{Model, Proposal};
-use super::running::RunningMove;
+use super::model::{Model, Proposal, origin};
+use super::running::{NewCopy, RunningMove};
 use crate::balance_plan::{DiskUse, SMALL_REPLICA_BYTES};
 use crate::schema::balance::{MoveReason, StartedMove};
 use crate::types::{NodeId, uuid_to_base64};
 
-/// A broker sends, and receives, four large replicas or 64 small ones at a time.
+/// A broker sends, and receives, four large replicas at a time or up to 64 small ones. A fetch takes up to 1 MiB of each, so more
+/// would exceed the copy limit in bursts.
 const SLOTS: u32 = 64;
-const LARGE_SLOTS: u32 = 16;
-const LARGE_BYTES: u64 = 16 << 20;
+const LARGE_SLOTS: u64 = 16;
+const SLOT_BYTES: u64 = 64 << 10;
 /// The most moves, and the most elections, that one round starts.
 pub(super) const STEPS_MAX: usize = 500;
 
@@ -34,11 +35,13 @@ pub(super) struct Starts<'a> {
     receiving: BTreeMap<NodeId, u32>,
     /// The bytes that moves have yet to write, by broker and log directory.
     promised: BTreeMap<(NodeId, usize), u64>,
+    /// The number of copies and their highest write rate, by broker and by whether it sends them.
+    copies: BTreeMap<(NodeId, bool), (u64, u64)>,
     count: usize,
 }
 
 fn slots_for(bytes: u64) -> u32 {
-    if bytes >= LARGE_BYTES { LARGE_SLOTS } else { 1 }
+    (bytes / SLOT_BYTES).clamp(1, LARGE_SLOTS) as u32
 }
 
 impl<'a> Starts<'a> {
@@ -48,13 +51,18 @@ impl<'a> Starts<'a> {
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             promised: BTreeMap::new(),
+            copies: BTreeMap::new(),
             count: 0,
         };
         for it in running {
             for copy in &it.copies {
                 *starts.promised.entry((copy.broker, copy.dir.unwrap_or(0))).or_default() += copy.bytes_left;
             }
-            // A stalled move holds up no other.
+            let is_copying =
+                |copy: &&NewCopy| copy.bytes_left > 0 && model.facts.image.is_active(copy.broker);
+            let copying = Vec::from_iter(it.copies.iter().filter(is_copying).map(|it| it.broker));
+            starts.share_cap(it.source, &copying, it.write_rate);
+            // A stalled move holds up no other, except through the operator's cap.
             if it.stall.is_none() {
                 starts.occupy(it.source, &Vec::from_iter(it.copies.iter().map(|it| it.broker)), it.bytes);
             }
@@ -80,14 +88,22 @@ impl<'a> Starts<'a> {
         let is_busy = |slots: &BTreeMap<NodeId, u32>, id| slots.get(&id).is_some_and(|it| *it >= SLOTS);
         let lacks_slots =
             is_busy(&self.sending, source) || destinations.iter().any(|id| is_busy(&self.receiving, *id));
-        if self.count == STEPS_MAX || (lacks_slots && proposal.reason != MoveReason::Leader) {
+        if self.count == STEPS_MAX
+            || (lacks_slots && proposal.reason != MoveReason::Leader)
+            || self.exhausts_cap(proposal, source, &destinations)
+        {
             return Admission::Waits;
         }
         let limits = model.facts.disk_limits;
         let percent_max = if is_required { limits.full } else { limits.fill };
-        let dirs =
-            destinations.iter().map(|&id| Some((id, self.choose_dir(id, proposal, bytes, percent_max)?)));
-        let Some(dirs) = dirs.collect::<Option<Vec<(NodeId, usize)>>>() else { return Admission::LacksSpace };
+        let mut dirs = Vec::new();
+        for &id in &destinations {
+            match self.choose_dir(id, proposal, bytes, percent_max) {
+                Some(dir) => dirs.push((id, dir)),
+                None if self.frees_space(id) => return Admission::Waits,
+                None => return Admission::LacksSpace,
+            }
+        }
         let mut log_dirs = BTreeMap::new();
         for (id, dir) in dirs {
             *self.promised.entry((id, dir)).or_default() += bytes;
@@ -99,17 +115,49 @@ impl<'a> Starts<'a> {
         }
         if proposal.reason != MoveReason::Leader {
             self.occupy(source, &destinations, bytes);
+            self.share_cap(source, &destinations, model.partitions[proposal.index].bytes_in);
         }
         self.count += 1;
         Admission::Starts(StartedMove {
             topic_id: key.0,
             partition: key.1,
-            from: state.replicas.to_vec(),
+            from: origin(state),
             to: proposal.to.clone(),
             log_dirs,
             reason: proposal.reason,
             goal: proposal.goal.clone(),
         })
+    }
+
+    fn frees_space(&self, broker: NodeId) -> bool {
+        self.model
+            .facts
+            .loads
+            .0
+            .get(&broker)
+            .is_some_and(|it| it.dirs.iter().any(|dir| dir.deleting >= SMALL_REPLICA_BYTES))
+    }
+
+    fn share_cap(&mut self, source: NodeId, destinations: &[NodeId], write_rate: u64) {
+        for &destination in destinations {
+            for side in [(source, true), (destination, false)] {
+                let (count, highest) = self.copies.entry(side).or_default();
+                (*count, *highest) = (*count + 1, write_rate.max(*highest));
+            }
+        }
+    }
+
+    /// The copies of a broker share the cap equally. If a share fell to a write rate, no copy would end, although one alone would.
+    fn exhausts_cap(&self, proposal: &Proposal, source: NodeId, destinations: &[NodeId]) -> bool {
+        let Some(cap) = self.model.demands.goals.get(&proposal.goal).and_then(|it| it.throttle) else {
+            return false;
+        };
+        let write_rate = self.model.partitions[proposal.index].bytes_in;
+        let sides = destinations
+            .iter()
+            .flat_map(|id| [((source, true), destinations.len() as u64), ((*id, false), 1)]);
+        let mut shared = sides.filter_map(|(side, added)| Some((self.copies.get(&side)?, added)));
+        shared.any(|(&(count, highest), added)| cap / (count + added) < write_rate.max(highest) * 3 / 2)
     }
 
     /// The log directory that is emptiest by share among those with enough space.
@@ -119,7 +167,7 @@ impl<'a> Starts<'a> {
             dirs.filter(|(index, dir)| !dir.is_cordoned && proposal.log_dir.is_none_or(|it| it.1 == *index));
         let candidates = allowed.filter_map(|(index, dir)| {
             let promised = self.promised.get(&(broker, index)).copied().unwrap_or(0);
-            let disk = dir.disk.map(|it| DiskUse { used: it.used + promised, ..it });
+            let disk = dir.disk.map(|it| DiskUse { used: it.used + dir.deleting + promised, ..it });
             // Directories on one file system have the same share.
             let rank = (disk.map_or(0, percent), dir.replica_bytes + promised);
             disk.is_none_or(|it| it.fits(bytes, percent_max)).then_some((rank, index))

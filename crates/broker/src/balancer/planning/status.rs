@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Facts;
-use super::model::{Model, Proposals};
+use super::model::{Model, Proposals, is_cordoned};
 use super::running::{RunningMove, target_dir};
 use crate::balance_plan::Placement;
 use crate::schema::balance::{Advice, BrokerStatus, Imbalance, MoveReason, MoveStatus, Work};
@@ -71,6 +71,7 @@ pub(super) fn brokers(model: &Model<'_>, limits: &BTreeMap<NodeId, u64>) -> (Vec
     for broker in &mut totals.brokers {
         let load = model.facts.loads.0.get(&broker.id);
         broker.is_measured = load.is_some();
+        broker.is_cordoned = is_cordoned(model.facts, broker.id);
         broker.disk = load.and_then(|it| it.fullest_disk()).map(|it| (it.used, it.capacity));
         broker.copy_limit = limits.get(&broker.id).copied();
     }

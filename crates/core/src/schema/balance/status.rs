@@ -37,6 +37,8 @@ pub struct BalanceStatus {
     pub waits_for_upgrade: Vec<NodeId>,
     /// Why no move is started to balance the cluster, as a clause. A goal that waits has its own [`GoalStatus::blocked`].
     pub paused: Option<String>,
+    /// Why replicas of a broker that has been offline for `cluster.balance.replace.after.ms` cannot be replaced, as a clause.
+    pub replacement_blocked: Option<String>,
     pub imbalance: Imbalance,
     /// Set in the mode `advise` if balancing would move anything.
     pub advice: Option<Advice>,
@@ -121,6 +123,8 @@ pub struct BrokerStatus {
     pub id: NodeId,
     /// False if the broker is offline or did not respond. Its disk and traffic are unknown then.
     pub is_measured: bool,
+    /// It gets no new replicas.
+    pub is_cordoned: bool,
     pub replicas: usize,
     pub leaders: usize,
     /// The local size of its replicas.

@@ -39,12 +39,14 @@ message! {
 }
 
 structure! {
-    /// A log directory that works. `capacity` is what this process can use of its file system, or -1.
+    /// A log directory that works. `capacity` is what this process can use of its file system, or -1. `used` includes `deleting`,
+    /// the files that wait for `file.delete.delay.ms`.
     DirLoad {
         id: Uuid, [0+];
         path: String, [0+];
         capacity: i64, [0+], default -1;
         used: i64, [0+];
+        deleting: i64, [0+];
         is_cordoned: bool, [0+];
         replicas: Vec<ReplicaLoad>, [0+];
     }

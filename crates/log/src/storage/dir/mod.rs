@@ -162,6 +162,17 @@ impl LogDir {
         table.doomed.insert(key, path);
     }
 
+    /// The bytes of the logs and segments that wait for `file.delete.delay.ms`. Blocks.
+    pub(crate) fn bytes_awaiting_deletion(&self) -> u64 {
+        let paths: Vec<PathBuf> = self.table.lock().doomed.values().cloned().collect();
+        let size = |path: &Path| self.disk.metadata(path).map_or(0, |it| it.len);
+        let sizes = paths.iter().map(|path| match self.disk.list(path) {
+            Ok(files) => files.iter().map(|file| size(&path.join(&file.name))).sum(),
+            Err(_is_a_file) => size(path),
+        });
+        sizes.sum()
+    }
+
     /// Durably removes the directories that earlier logs of `tp` have left. After a crash they would pass for the renamed log. Blocks.
     pub(super) fn remove_deleted_logs_of(&self, tp: &TopicPartition) -> Result<(), StorageError> {
         let prefix = format!("{tp}.");

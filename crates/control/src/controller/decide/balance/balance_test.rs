@@ -121,6 +121,18 @@ fn an_operator_who_cancels_a_move_cancels_its_goal() {
 }
 
 #[test]
+fn a_move_can_be_redirected_without_losing_its_copy() {
+    let mut cluster = cluster();
+    let steps = start(&cluster, &[1, 3], &Objective::Balance);
+    round(&mut cluster, steps);
+    let mut steps = start(&cluster, &[4, 3], &Objective::Balance);
+    steps.started[0].0.from = vec![1, 2];
+    round(&mut cluster, steps);
+    assert_eq!((&*cluster.partition().adding, &*cluster.partition().removing), (&[3, 4][..], &[1, 2][..]));
+    assert_eq!(Vec::from_iter(cluster.image.balance_moves().map(|it| it.to)), [[4, 3]]);
+}
+
+#[test]
 fn the_balancer_never_cancels_an_operators_reassignment() {
     let mut cluster = cluster();
     let steps = start(&cluster, &[1, 3], &Objective::Balance);

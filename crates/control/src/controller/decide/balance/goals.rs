@@ -99,9 +99,9 @@ pub(super) fn cancel(image: &MetadataImage, objectives: &[Objective]) -> Changes
         let stated = image.balance_goals().map(|it| it.objective.key());
         stated.chain(image.balance_moves().map(|it| it.goal)).collect_btree()
     } else {
-        // Another operator may have replaced the goal since.
+        // Another operator may have replaced the goal since. Continuous balancing can be paused without a goal.
         let is_current =
-            |it: &&Objective| image.balance_goal(&it.key()).is_some_and(|goal| goal.objective == **it);
+            |it: &&Objective| image.balance_goal(&it.key()).is_none_or(|goal| goal.objective == **it);
         objectives.iter().filter(is_current).map(Objective::key).collect_btree()
     };
     let goals = keys.iter().filter_map(|key| cancelled(image, key, "an operator cancelled it"));

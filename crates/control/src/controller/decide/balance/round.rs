@@ -75,8 +75,12 @@ impl<'a> Round<'a> {
 
     fn start(&mut self, started: &StartedMove, partition_epoch: i32) {
         let (image, key) = (self.facts.image, started.key());
+        let mark = image.balance_move(key);
+        // A move may replace one of the balancer's own reassignments, which keeps the copies that are made already.
         let is_unchanged = self.partition(key).is_some_and(|(_, it)| {
-            it.partition_epoch == partition_epoch && !it.is_reassigning() && *it.replicas == *started.from
+            it.partition_epoch == partition_epoch
+                && it.is_reassigning() == mark.is_some()
+                && reassign::without(&it.replicas, &it.adding).len() == started.from.len()
         });
         let is_wanted = match image.balance_goal(&started.goal) {
             Some(goal) => goal.cancelled.is_none(),
@@ -86,7 +90,6 @@ impl<'a> Round<'a> {
             || self.partition(key).is_some_and(|(topic, _)| self.has_factor_goal(topic, started.to.len()));
         let is_allowed = is_unchanged
             && is_wanted
-            && image.balance_move(key).is_none()
             && has_factor
             && started.destinations().all(|id| image.is_active(id) && !self.leaving.contains(&id));
         if !is_allowed || !(started.is_between_log_dirs() || self.reassign(key, Some(started.to.clone()))) {
