@@ -503,6 +503,10 @@ RPCS = [
     *map(registry_call, WORST_SHAPES),
     schema_log("settings", lambda size: '{"SetConfig":{"scope":"s","update":{"a":[' + chains('{"":', "}", "0", size // 5 - 200) + "]}}}", "within the limits"),
     schema_log("text", lambda size: json.dumps({"Register": {"subject": "s", "normalize": False, "request": {"schema": "x" * (size - 100)}}}), "too large"),
+    *(mirror_call(name, key, "goals", lambda n, verb=verb: f'{{"{verb}":{{"objectives":[' + listed('{"kind":"drain","broker":1}', n) + "]}}",
+                  125_000 - 3, "125000 JSON arrays and objects")
+      for name, key, verb in [("AlterBalance", 10060, "cancel"), ("DescribeBalance", 10061, "preview")]),
+    filled("CollectLoad", 10062, "tags", lambda *_: bytes(9) + wire.unsigned(120_000) + b"".join(wire.unsigned(it) + b"\0" for it in range(120_000))),
 ]
 INPUTS = [*REGISTRY, *CONSOLE, *RPCS]
 
