@@ -117,24 +117,26 @@ impl Operator<'_> {
                 self.decommissioned.insert(broker);
                 self.state(Objective::Decommission { broker, ignores_deleted_topics: false }).await
             }
-            Command::Drain | Command::Decommission | Command::ChangeFactor => {
-                let scenario = &self.world.scenario;
-                let topic = topic_name(self.rng.below(scenario.topics.len() as u64) as u32);
-                let current = self.world.image().topics().partition(&topic, 0).map(|it| target(it).len());
-                let factors: Vec<usize> =
-                    (scenario.factor_min()..=FACTOR_MAX).filter(|it| Some(*it) != current).collect();
-                let Some(factor) = pick(&mut self.rng, &factors) else { return Ok(()) };
-                self.state(Objective::ReplicationFactor { topic, factor: factor as u16 }).await
-            }
+            Command::Drain | Command::Decommission | Command::ChangeFactor => self.change_factor().await,
             Command::CancelGoals => self.cancel_goals().await,
             Command::CancelMove => self.cancel_move().await,
             Command::Reassign => self.reassign_any().await,
         }
     }
 
-    /// States a goal, half of the time with a throttle that makes its moves last for seconds.
+    pub(super) async fn change_factor(&mut self) -> Result<(), String> {
+        let scenario = &self.world.scenario;
+        let topic = topic_name(self.rng.below(scenario.topics.len() as u64) as u32);
+        let current = self.world.image().topics().partition(&topic, 0).map(|it| target(it).len());
+        let factors: Vec<usize> =
+            (scenario.factor_min()..=FACTOR_MAX).filter(|it| Some(*it) != current).collect();
+        let Some(factor) = pick(&mut self.rng, &factors) else { return Ok(()) };
+        self.state(Objective::ReplicationFactor { topic, factor: factor as u16 }).await
+    }
+
+    /// States a goal, mostly with a throttle that makes its moves last for seconds.
     pub(super) async fn state(&mut self, objective: Objective) -> Result<(), String> {
-        let throttle = self.rng.chance(2).then(|| MIB / 2 + self.rng.below(2 * MIB));
+        let throttle = (!self.rng.chance(3)).then(|| MIB / 2 + self.rng.below(2 * MIB));
         let what = format!("{objective} with the throttle {throttle:?}");
         let objectives = std::slice::from_ref(&objective);
         let offset = self

@@ -9,7 +9,8 @@ use super::disks::{FULL_PERCENT, GROWTH_BYTES};
 use super::operator::Operator;
 use super::spread;
 use crate::metadata::MetadataImage;
-use crate::schema::balance::{BalanceMode, Goal, Objective};
+use crate::schema::balance::{BalanceMode, Objective};
+use crate::sim::cluster::{Work, all};
 use crate::sim::logs;
 use crate::sim::model::topic_name;
 use crate::sim::node::{PORT, host_name};
@@ -41,7 +42,9 @@ impl Operator<'_> {
             self.reach_goals().await?;
             spread::check(world, &world.image())?;
         }
-        self.rest().await
+        self.rest().await?;
+        // The clients and the brokers stop next, which would be a cause for moves.
+        self.configure(&[("cluster.balance.mode", "off"), ("cluster.balance.replace.after.ms", "-1")]).await
     }
 
     /// What the cluster still has to do, if anything.
@@ -103,8 +106,8 @@ impl Operator<'_> {
         let (world, scenario) = (self.world, &self.world.scenario);
         self.reach_goals().await?;
         if scenario.mode == BalanceMode::On {
-            // Balancing is paused while its cancelled goal is stored.
-            self.outlast(|goal| goal.objective == Objective::Balance).await?;
+            // Balancing is paused while a cancelled goal is stored.
+            self.outlast_cancelled_goals().await?;
         }
         let began = Instant::now();
         let is_quiet = |_: &MetadataImage| {
@@ -117,10 +120,10 @@ impl Operator<'_> {
         self.reach_goals().await
     }
 
-    /// Waits until these goals, which are cancelled, have expired.
-    async fn outlast(&self, is_meant: impl Fn(&Goal) -> bool) -> Result<(), String> {
-        self.wait(WORK_TIMEOUT, |image| !image.balance_goals().any(|it| is_meant(&it))).await?;
-        self.world.image().balance_goals().find(is_meant).map_or(Ok(()), |it| Err(format!("{it:?} is left")))
+    async fn outlast_cancelled_goals(&self) -> Result<(), String> {
+        self.wait(WORK_TIMEOUT, |image| image.balance_goals().next().is_none()).await?;
+        let left = self.world.image().balance_goals().next();
+        left.map_or(Ok(()), |goal| Err(format!("{goal:?} is left")))
     }
 
     async fn rest(&self) -> Result<(), String> {
@@ -141,7 +144,7 @@ impl Operator<'_> {
     /// Runs once the clients have stopped.
     pub(super) async fn check_remains(&mut self) -> Result<(), String> {
         let world = self.world;
-        self.outlast(|_| true).await?;
+        self.outlast_cancelled_goals().await?;
         // The high watermarks reach the last acks=1 records meanwhile.
         self.pause(Duration::from_secs(1)).await?;
         let image = world.image();
@@ -161,9 +164,8 @@ impl Operator<'_> {
             ends.push(ledger.verify(&world.net, &places, &mut self.rng).await?);
         }
         // A running broker may keep the last records of a log in memory.
-        for member in self.cluster.members.iter_mut().filter(|it| image.is_active(it.id)) {
-            member.stop().await?;
-        }
+        let brokers = self.cluster.members.iter_mut().filter(|it| image.is_active(it.id));
+        all(brokers.map(|it| Box::pin(it.stop()) as Work<'_>).collect()).await?;
         for (ledger, end) in world.ledgers.iter().zip(ends) {
             let partition = image.topics().partition(&topic_name(ledger.slot.0), ledger.slot.1);
             let members =

@@ -13,6 +13,8 @@ mod spread;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -20,7 +22,7 @@ use self::changes::Changes;
 use self::disks::{FileSystem, LARGE_BYTES};
 use self::operator::Operator;
 use self::scenario::Scenario;
-use super::{Cluster, LOOK, Work, all, run_with};
+use super::{Cluster, Work, run_with};
 use crate::metadata::MetadataImage;
 use crate::sim::model::{Model, topic_name};
 use crate::sim::net::SimNet;
@@ -30,13 +32,16 @@ use crate::sim::runner::Outcome;
 use crate::sim::workload::ledger::{Ledger, Pace};
 use crate::types::Rng;
 
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Runs one seed on the calling thread, which must not be within a runtime.
 pub fn run(seed: u64) -> Outcome {
     run_with_settings(seed, &[])
 }
 
 /// [`run`] with cluster-wide settings that the checks do not know of, to show that they notice the effect.
-pub fn run_with_settings(seed: u64, settings: &'static [(&'static str, &'static str)]) -> Outcome {
+pub fn run_with_settings(seed: u64, settings: &[(&'static str, &'static str)]) -> Outcome {
+    let settings = settings.to_vec();
     run_with(&scenario::draw_options(seed), |cluster| Box::pin(simulate(cluster, settings)))
 }
 
@@ -53,19 +58,21 @@ struct World {
     places: Vec<Place>,
 }
 
-async fn simulate(cluster: &mut Cluster, settings: &[(&str, &str)]) -> Result<(), String> {
+async fn simulate(cluster: &mut Cluster, settings: Vec<(&str, &str)>) -> Result<(), String> {
     let mut rng = Rng::new(cluster.options.base.seed ^ 0x6261_6c61_6e63_6533);
     let world = World::new(cluster);
     let mut operator = Operator::new(cluster, &world, rng.split());
     Box::pin(operator.create_cluster()).await?;
     world.fill(&mut rng).await?;
-    Box::pin(operator.configure(settings)).await?;
+    Box::pin(operator.configure(&settings)).await?;
+    let mut clients = FuturesUnordered::from_iter(world.clients(&mut rng));
     tokio::select! {
         biased;
         outcome = Box::pin(operator.work()) => outcome?,
-        never = all(world.clients(&mut rng)) => never?,
+        Some(never) = clients.next() => never?,
         outcome = world.watch_disks() => outcome?,
     }
+    drop(clients);
     Box::pin(operator.check_remains()).await
 }
 
@@ -146,7 +153,7 @@ impl World {
                 }
             }
             self.disks.iter().try_for_each(|it| it.free_space_if_needed(&self.model))?;
-            sleep(LOOK).await;
+            sleep(DISK_CHECK_INTERVAL).await;
         }
     }
 }

@@ -19,6 +19,8 @@ use crate::sim::commands::operator_env;
 use crate::sim::runner::{PROGRESS, by_itself};
 use crate::types::{NodeId, Rng};
 
+const MOVE_TIMEOUT: Duration = Duration::from_millis(500);
+
 pub(super) struct Operator<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) world: &'a World,
@@ -97,11 +99,14 @@ impl<'a> Operator<'a> {
         self.pause(time).await
     }
 
-    /// Gives the balancer a moment to start a move, so that the next step disturbs one.
-    pub(super) async fn wait_for_a_move(&self) -> Result<(), String> {
-        self.wait(Duration::from_secs(1), |image| partitions(image).any(|it| it.is_reassigning()))
-            .await
-            .map(drop)
+    /// Lets the next step disturb a move. If the balancer starts none, a new replication factor gives it work.
+    pub(super) async fn wait_for_a_move(&mut self) -> Result<(), String> {
+        let is_moving = |image: &MetadataImage| image.balance_moves().next().is_some();
+        if !self.wait(MOVE_TIMEOUT, is_moving).await? {
+            self.change_factor().await?;
+            self.wait(MOVE_TIMEOUT, is_moving).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn work(&mut self) -> Result<(), String> {
@@ -193,16 +198,23 @@ impl<'a> Operator<'a> {
         }
     }
 
+    /// True if a crash of `node` could leave the dead broker as a partition's only eligible leader (KIP-966). Only an unclean election
+    /// ends that outage.
+    fn must_stay_eligible(&self, node: NodeId) -> bool {
+        let (Some(dead), image) = (self.dead, self.world.image()) else { return false };
+        partitions(&image).any(|it| it.is_on(node) && (it.elr.contains(&dead) || it.isr.contains(&dead)))
+    }
+
     async fn inject(&mut self, victim: Victim, fault: Fault) -> Result<(), String> {
         self.wait_for_a_move().await?;
-        self.pause_up_to(200).await?;
+        self.pause_up_to(100).await?;
         let restartable = self.restartable();
         let found: Vec<NodeId> =
             self.find(victim).into_iter().filter(|it| restartable.contains(it)).collect();
         let Some(node) = pick(&mut self.rng, if found.is_empty() { &restartable } else { &found }) else {
             return Ok(());
         };
-        match fault {
+        match if self.must_stay_eligible(node) { Fault::Partition } else { fault } {
             Fault::Kill => self.member(node).kill().await,
             Fault::PowerLoss => self.member(node).lose_power().await,
             Fault::Partition => {

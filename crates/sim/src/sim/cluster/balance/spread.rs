@@ -15,6 +15,8 @@ use crate::types::NodeId;
 
 /// Balancing fills no disk above this.
 const FILL_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
+/// The planner gives a replica below 1 MiB no weight in bytes. This is well below that.
+const SMALL_BYTES: u64 = 3 * MIB / 4;
 
 struct Loaded<'a> {
     topic: u32,
@@ -33,20 +35,23 @@ struct Measure {
     tolerance: u64,
 }
 
-const MEASURES: [Measure; 4] = [
-    Measure { name: "replicas", weights: |_| [1, 1], tolerance: 1 },
-    Measure { name: "leaders", weights: |_| [0, 1], tolerance: 1 },
-    Measure { name: "bytes", weights: |it| [it.bytes; 2], tolerance: 6 * MIB },
-    Measure {
-        name: "bytes per second",
-        weights: |it| [it.rate, (2 + FANOUT) * it.rate],
-        tolerance: 128 << 10,
-    },
-];
+const REPLICAS: Measure = Measure { name: "replicas", weights: |_| [1, 1], tolerance: 1 };
+const LEADERS: Measure = Measure { name: "leaders", weights: |_| [0, 1], tolerance: 1 };
+const BYTES: Measure = Measure {
+    name: "bytes",
+    weights: |it| [if it.bytes > SMALL_BYTES { it.bytes } else { 0 }; 2],
+    tolerance: 6 * MIB,
+};
+const TRAFFIC: Measure = Measure {
+    name: "bytes per second",
+    weights: |it| [it.rate, (2 + FANOUT) * it.rate],
+    tolerance: 128 << 10,
+};
 
 impl Measure {
+    /// Counts the preferred leader, because the balancer leaves the elections of an opted-out topic to the controller.
     fn weight(&self, partition: &Loaded<'_>, broker: NodeId) -> u64 {
-        let weight = (self.weights)(partition)[usize::from(partition.state.leader == broker)];
+        let weight = (self.weights)(partition)[usize::from(partition.state.preferred_leader() == broker)];
         if partition.state.is_on(broker) { weight } else { 0 }
     }
 }
@@ -150,37 +155,42 @@ impl Spread<'_> {
         replicas.iter().filter(may_lead).try_for_each(|to| self.check_move(partition, [*leader, *to], false))
     }
 
-    /// Fails if the move reduces a difference beyond its tolerance, in the topic or in the cluster, and increases none.
+    /// Fails if the move narrows a difference beyond the tolerance in each load that matters for the partition, and widens no other.
+    /// Counts matter only for a partition that is small and idle.
     fn check_move(
         &self,
         partition: &Loaded<'_>,
         [from, to]: [NodeId; 2],
         is_copy: bool,
     ) -> Result<(), String> {
+        let (is_large, is_busy) = (partition.bytes > SMALL_BYTES, partition.rate > 0);
+        let is_light = !is_large && !is_busy;
         let mut found = None;
-        for measure in &MEASURES {
+        for (measure, matters) in [
+            (REPLICAS, is_light && is_copy),
+            (LEADERS, is_light && !is_copy),
+            (BYTES, is_large && is_copy),
+            (TRAFFIC, is_busy),
+        ] {
             let moved = measure.weight(partition, from) - measure.weight(partition, to);
-            // The planner gives a small replica no weight in bytes, and copies nothing only to even out leaders.
-            if moved == 0 || (measure.name == "bytes" && moved < MIB * 9 / 10) {
-                continue;
-            }
-            for topic in [Some(partition.topic), None] {
+            // The loads of the two brokers in the partition's topic, and in the cluster.
+            let loads = [Some(partition.topic), None].map(|topic| {
                 let partitions =
                     || self.partitions.iter().filter(|it| topic.is_none_or(|topic| topic == it.topic));
-                let [more, less] =
-                    [from, to].map(|broker| partitions().map(|it| measure.weight(it, broker)).sum::<u64>());
-                if more < less + moved {
-                    return Ok(());
-                }
-                if more > less + moved + measure.tolerance && !(is_copy && measure.name == "leaders") {
-                    let scope = topic.map_or("the cluster".to_owned(), topic_name);
-                    found = Some(format!(
-                        "in {scope}, broker {from} has {more} {} and broker {to} has {less}",
-                        measure.name
-                    ));
-                }
+                [from, to].map(|broker| partitions().map(|it| measure.weight(it, broker)).sum::<u64>())
+            });
+            let is_excessive = loads.iter().any(|[more, less]| *more > less + moved + measure.tolerance);
+            let would_widen = moved > 0 && loads.iter().any(|[more, less]| *more < less + moved);
+            if (matters && !is_excessive) || would_widen {
+                return Ok(());
+            }
+            if matters {
+                found =
+                    Some(format!("{:?} {} in its topic and {:?} in all", loads[0], measure.name, loads[1]));
             }
         }
-        found.map_or(Ok(()), |it| Err(format!("{it}, although {} could even that out", partition.name)))
+        found.map_or(Ok(()), |it| {
+            Err(format!("{} could even out brokers {from} and {to}, which have {it}", partition.name))
+        })
     }
 }
