@@ -33,7 +33,7 @@ fn benches(c: &mut Criterion) {
         ("drain-1-of-6-brokers", 6, 6, 34, Placement::Drained, Scope::Place),
     ] {
         let mut brokers: Vec<PlanBroker> = (0..count)
-            .map(|id: usize| PlanBroker { rack: id % RACKS, placement: Placement::Open, disk: None })
+            .map(|id: usize| PlanBroker { rack: id % RACKS, placement: Placement::Open, dirs: Vec::new() })
             .collect();
         brokers[0].placement = first;
         for per_topic in [1, 50, 10_000] {

@@ -92,10 +92,8 @@ pub fn plan(
         )));
     }
     let offline = Vec::from_iter(known_brokers(&[], states).into_iter().filter(|id| !is_online(nodes, *id)));
-    // A lower replication factor can remove the replicas of an offline broker.
-    if !matches!(goal, PlanGoal::ReplicationFactor(..))
-        && let Some(id) = offline.iter().find(|id| !goal.drained().contains(id))
-    {
+    // A drain may be urgent, and a lower replication factor removes the replicas of an offline broker.
+    if let (PlanGoal::Balance, Some(id)) = (goal, offline.first()) {
         let all = offline.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
         return Err(AdminError::Other(format!(
             "Broker {id} has replicas but is offline. Start the offline brokers, or move their replicas with `ottla cluster drain {all}`"
@@ -143,7 +141,7 @@ pub fn assign(
             } else {
                 Placement::Open
             },
-            disk: None,
+            dirs: Vec::new(),
         }
     });
     let (mut topic, mut last_name) = (0, None);

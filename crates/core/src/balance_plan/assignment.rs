@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 use super::loads::Loads;
-use super::{Cause, DiskLimits, DiskUse, Mobility, Placement, PlanBroker, PlanPartition, PlannedMove};
+use super::space::{Dir, Space};
+use super::{Cause, DiskLimits, Mobility, Placement, PlanBroker, PlanPartition, PlannedMove};
 
 /// The topics take turns in a pass over the partitions, so that the first topic does not fill a new broker alone.
 const TURNS: usize = 4;
@@ -14,9 +15,11 @@ pub(super) struct Planned {
     pub(super) replicas: Vec<usize>,
     /// True if balancing may change it.
     pub(super) is_free: bool,
+    /// The directories that get its new replicas.
+    copies: Vec<Dir>,
     topic: usize,
     /// The first cause, and the number of changes before it.
-    change: Option<(Cause, usize)>,
+    pub(super) change: Option<(Cause, usize)>,
 }
 
 pub(super) struct Assignment<'a> {
@@ -29,10 +32,7 @@ pub(super) struct Assignment<'a> {
     pub(super) open: Vec<usize>,
     /// All partitions. The larger ones of each topic come first, because they fit only while the differences are large.
     pub(super) order: Vec<usize>,
-    /// The bytes that the plan copies to each broker.
-    arriving: Vec<u128>,
-    /// The bytes that the plan removes from each broker.
-    leaving: Vec<u128>,
+    pub(super) space: Space<'a>,
     changes: usize,
 }
 
@@ -56,7 +56,13 @@ impl<'a> Assignment<'a> {
             for it in &partitions[range.clone()] {
                 loads.count(it, &it.replicas, 1.0);
                 let is_free = it.mobility == Mobility::Free;
-                planned.push(Planned { replicas: it.replicas.clone(), is_free, topic, change: None });
+                planned.push(Planned {
+                    replicas: it.replicas.clone(),
+                    is_free,
+                    copies: Vec::new(),
+                    topic,
+                    change: None,
+                });
             }
             let mut members = Vec::from_iter(range);
             members.sort_by_key(|index| Reverse(partitions[*index].bytes));
@@ -68,8 +74,18 @@ impl<'a> Assignment<'a> {
         // Within a turn, the order of the indexes spares cache misses.
         turns.iter_mut().for_each(|turn: &mut Vec<usize>| turn.sort_unstable());
         let order = turns.concat();
-        let (arriving, leaving) = (vec![0; brokers.len()], vec![0; brokers.len()]);
-        Assignment { brokers, partitions, limits, planned, loads, open, order, arriving, leaving, changes: 0 }
+
+        Assignment {
+            brokers,
+            partitions,
+            limits,
+            planned,
+            loads,
+            open,
+            order,
+            space: Space::new(brokers),
+            changes: 0,
+        }
     }
 
     /// Makes `loads` apply to the partition.
@@ -81,14 +97,24 @@ impl<'a> Assignment<'a> {
     pub(super) fn change(&mut self, index: usize, cause: Cause, edit: impl FnOnce(&mut Vec<usize>)) {
         let (partition, planned) = (&self.partitions[index], &mut self.planned[index]);
         assert!(partition.mobility != Mobility::Fixed, "a fixed partition does not change");
-        let bytes = u128::from(partition.bytes);
+        let bytes = i128::from(partition.bytes);
+        let removed = |now: &[usize]| Vec::from_iter(stored(partition).filter(|dir| !now.contains(&dir.0)));
         self.loads.count(partition, &planned.replicas, -1.0);
-        missing(&planned.replicas, &partition.replicas).for_each(|it| self.arriving[it] -= bytes);
-        missing(&partition.replicas, &planned.replicas).for_each(|it| self.leaving[it] -= bytes);
+        removed(&planned.replicas).into_iter().for_each(|dir| self.space.count(dir, 0, -bytes));
         edit(&mut planned.replicas);
         self.loads.count(partition, &planned.replicas, 1.0);
-        missing(&planned.replicas, &partition.replicas).for_each(|it| self.arriving[it] += bytes);
-        missing(&partition.replicas, &planned.replicas).for_each(|it| self.leaving[it] += bytes);
+        removed(&planned.replicas).into_iter().for_each(|dir| self.space.count(dir, 0, bytes));
+        for dir in planned.copies.extract_if(.., |dir| !planned.replicas.contains(&dir.0)) {
+            self.space.count(dir, -bytes, 0);
+        }
+        for broker in missing(&planned.replicas, &partition.replicas) {
+            if planned.copies.iter().all(|dir| dir.0 != broker)
+                && let Some(dir) = self.space.target(broker, partition.bytes)
+            {
+                self.space.count(dir, bytes, 0);
+                planned.copies.push(dir);
+            }
+        }
         if planned.change.is_none_or(|(first, _)| cause < first) {
             planned.change = Some((cause, self.changes));
         }
@@ -111,23 +137,6 @@ impl<'a> Assignment<'a> {
         (self.planned[index].change, self.planned[index].is_free) = (None, false);
     }
 
-    /// The disk of `broker` when the plan's copies have arrived, and `freed` bytes are deleted.
-    fn disk(&self, broker: usize, freed: u128) -> Option<DiskUse> {
-        let disk = self.brokers[broker].disk?;
-        let used = (u128::from(disk.used) + self.arriving[broker]).saturating_sub(freed);
-        Some(DiskUse { used: u64::try_from(used).unwrap_or(u64::MAX), ..disk })
-    }
-
-    /// The disk of `broker` after the whole plan.
-    pub(super) fn final_disk(&self, broker: usize) -> Option<DiskUse> {
-        self.disk(broker, self.leaving[broker])
-    }
-
-    /// True if a copy of the partition keeps `broker` within `percent`, even if no replica leaves it first.
-    pub(super) fn fits(&self, index: usize, broker: usize, percent: u64) -> bool {
-        self.disk(broker, 0).is_none_or(|disk| disk.fits(self.partitions[index].bytes, percent))
-    }
-
     /// The number of the partition's replicas in the rack of `broker`, without the one at `position`.
     pub(super) fn rack_peers(&self, index: usize, position: usize, broker: usize) -> usize {
         let replicas = self.planned[index].replicas.iter().enumerate();
@@ -144,7 +153,7 @@ impl<'a> Assignment<'a> {
             || self.rack_peers(index, position, to) <= self.rack_peers(index, position, from))
             && !replicas.contains(&to)
             && !self.partitions[index].lagging.contains(&to)
-            && self.fits(index, to, self.limits.fill)
+            && self.space.takes_optional(to, self.partitions[index].bytes, self.limits)
     }
 
     /// The moves by cause, and then in the order in which they were planned.
@@ -163,6 +172,11 @@ impl<'a> Assignment<'a> {
         moves.sort_unstable_by_key(|(number, it)| (it.cause, *number));
         moves.into_iter().map(|(_, it)| it).collect()
     }
+}
+
+/// The directory of each replica before the plan.
+pub(super) fn stored(partition: &PlanPartition) -> impl Iterator<Item = Dir> {
+    partition.replicas.iter().copied().zip(partition.dirs.iter().copied().chain(std::iter::repeat(0)))
 }
 
 /// Those of `brokers` that are not in `others`.

@@ -1,12 +1,13 @@
-//! Relieves nearly full disks, with moves between brokers or between the log directories of one broker.
+//! Relieves nearly full disks, with moves between the log directories of one broker, or else between brokers.
 //!
 //! Relief starts above `nearly_full` and continues towards `fill`, so that ordinary growth does not start it again at once.
 
 use std::cmp::Reverse;
 
-use super::assignment::{Assignment, lowest};
+use super::assignment::{Assignment, lowest, stored};
 use super::loads::Role;
-use super::{Cause, DirMove, DiskLimits, DiskUse, PlanDir, SMALL_REPLICA_BYTES};
+use super::space::{Dir, used_share};
+use super::{Cause, DirMove, DiskLimits, DiskUse, SMALL_REPLICA_BYTES};
 
 fn bytes_above(disk: DiskUse, percent: u64) -> u64 {
     let allowed = u128::from(disk.capacity) * u128::from(percent) / 100;
@@ -19,9 +20,6 @@ fn candidates(
     limits: DiskLimits,
     replicas: impl Iterator<Item = (usize, u64)>,
 ) -> Vec<(usize, u64)> {
-    if !disk.exceeds(limits.nearly_full) {
-        return Vec::new();
-    }
     // A small replica fits on any disk, so balancing could move it back.
     let mut replicas: Vec<_> = replicas.filter(|(_, bytes)| *bytes >= SMALL_REPLICA_BYTES).collect();
     replicas.sort_by_key(|(_, bytes)| Reverse(*bytes));
@@ -39,54 +37,63 @@ fn should_leave(disk: DiskUse, limits: DiskLimits, bytes: u64) -> bool {
     disk.exceeds(limits.nearly_full) || bytes <= bytes_above(disk, limits.fill)
 }
 
-fn used_share(disk: DiskUse) -> f64 {
-    disk.used as f64 / disk.capacity.max(1) as f64
-}
-
 impl Assignment<'_> {
-    /// Relieves the fullest broker first.
-    pub(super) fn relieve_disks(&mut self) {
-        let limits = self.limits;
-        let disks = (0..self.brokers.len()).filter_map(|broker| Some((broker, self.final_disk(broker)?)));
-        let mut disks: Vec<_> = disks.filter(|(_, disk)| disk.exceeds(limits.nearly_full)).collect();
-        disks.sort_by(|a, b| used_share(b.1).total_cmp(&used_share(a.1)));
-        for (from, disk) in disks {
-            let held =
-                self.planned.iter().enumerate().filter(|(_, it)| it.is_free && it.replicas.contains(&from));
-            for (index, bytes) in
-                candidates(disk, limits, held.map(|(index, _)| (index, self.partitions[index].bytes)))
-            {
-                if self.final_disk(from).is_some_and(|disk| should_leave(disk, limits, bytes))
-                    && let Some(position) = self.planned[index].replicas.iter().position(|it| *it == from)
-                {
-                    self.select(index);
-                    let offer = self.loads.offer(&self.partitions[index], Role::at(position), 0.0);
-                    let allowed = self.open.iter().copied().filter(|to| self.may_move(index, position, *to));
-                    if let Some(to) = lowest(allowed, |to| offer.cost(*to)) {
-                        self.replace(index, Cause::Disk, position, to);
-                    }
+    /// Relieves the fullest directory first. Returns the moves within brokers.
+    pub(super) fn relieve_disks(&mut self) -> Vec<DirMove> {
+        let (limits, mut dir_moves) = (self.limits, Vec::new());
+        let dirs = self
+            .brokers
+            .iter()
+            .enumerate()
+            .flat_map(|(broker, it)| (0..it.dirs.len()).map(move |dir| (broker, dir)));
+        let mut dirs = Vec::from_iter(
+            dirs.map(|dir| (dir, self.space.after_plan(dir)))
+                .filter(|(_, disk)| disk.exceeds(limits.nearly_full)),
+        );
+        dirs.sort_by(|a, b| used_share(b.1).total_cmp(&used_share(a.1)));
+        for (from, disk) in dirs {
+            let held = self.partitions.iter().enumerate().filter(|(index, it)| {
+                stored(it).any(|dir| dir == from)
+                    && self.planned[*index].is_free
+                    && self.planned[*index].replicas.contains(&from.0)
+            });
+            let candidates = candidates(disk, limits, held.map(|(index, it)| (index, it.bytes)));
+            for &(index, bytes) in &candidates {
+                if should_leave(self.space.after_plan(from), limits, bytes) {
+                    dir_moves.extend(self.move_within_broker(index, from));
+                }
+            }
+            // Moves between brokers are needed only if the directory is still nearly full.
+            let is_relieved = !self.space.after_plan(from).exceeds(limits.nearly_full);
+            for (index, bytes) in candidates.into_iter().filter(|_| !is_relieved) {
+                if self.planned[index].is_free && should_leave(self.space.after_plan(from), limits, bytes) {
+                    self.move_off_broker(index, from.0);
                 }
             }
         }
+        dir_moves
     }
-}
 
-/// The moves that relieve the nearly full log directories of one broker. Each goes to the emptiest directory on which it fits.
-pub fn plan_dirs(dirs: &[PlanDir], limits: DiskLimits) -> Vec<DirMove> {
-    let (mut filled, mut moves) = (Vec::from_iter(dirs.iter().map(|it| it.disk)), Vec::new());
-    for (from, dir) in dirs.iter().enumerate() {
-        let mut disk = dir.disk;
-        for (replica, bytes) in candidates(disk, limits, dir.replicas.iter().copied().enumerate()) {
-            let allowed =
-                (0..dirs.len()).filter(|&to| !dirs[to].is_cordoned && filled[to].fits(bytes, limits.fill));
-            if should_leave(disk, limits, bytes)
-                && let Some(to) = lowest(allowed, |to| used_share(filled[*to]))
-            {
-                filled[to].used += bytes;
-                disk.used = disk.used.saturating_sub(bytes);
-                moves.push(DirMove { from, replica, to });
-            }
+    fn move_within_broker(&mut self, partition: usize, from: Dir) -> Option<DirMove> {
+        let (broker, bytes) = (from.0, self.partitions[partition].bytes);
+        if self.planned[partition].change.is_some() || !self.space.takes_optional(broker, bytes, self.limits)
+        {
+            return None;
+        }
+        let to = self.space.target(broker, bytes)?;
+        self.space.count(from, 0, bytes.into());
+        self.space.count(to, bytes.into(), 0);
+        self.planned[partition].is_free = false;
+        Some(DirMove { partition, broker, to: to.1 })
+    }
+
+    fn move_off_broker(&mut self, index: usize, from: usize) {
+        let Some(position) = self.planned[index].replicas.iter().position(|it| *it == from) else { return };
+        self.select(index);
+        let offer = self.loads.offer(&self.partitions[index], Role::at(position), 0.0);
+        let allowed = self.open.iter().copied().filter(|to| self.may_move(index, position, *to));
+        if let Some(to) = lowest(allowed, |to| offer.cost(*to)) {
+            self.replace(index, Cause::Disk, position, to);
         }
     }
-    moves
 }

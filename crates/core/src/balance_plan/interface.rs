@@ -21,8 +21,8 @@ pub struct PlanBroker {
     /// Brokers in the same rack have the same number.
     pub rack: usize,
     pub placement: Placement,
-    /// The sum over its log directories. `None` if it is unknown, which sets no limit.
-    pub disk: Option<DiskUse>,
+    /// Empty if they are unknown, which sets no limit.
+    pub dirs: Vec<PlanDir>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +39,8 @@ pub struct PlanPartition {
     pub bytes_out: u64,
     /// The first replica is the preferred leader.
     pub replicas: Vec<usize>,
+    /// The log directory of each replica, as a position in its broker's `dirs`. Empty if all are 0.
+    pub dirs: Vec<usize>,
     /// The replicas outside the ISR. A lower replication factor removes them first, and they do not become preferred leaders.
     pub lagging: Vec<usize>,
     /// The rack whose replicas should lead.
@@ -80,8 +82,9 @@ impl DiskLimits {
     /// `max_percent` is `cluster.balance.disk.max.percent`. If the mean of `disks` is close to it, the limits rise with the mean, so
     /// that a cluster whose disks are all well filled is still balanced.
     pub fn new(max_percent: u64, disks: impl Iterator<Item = DiskUse>) -> DiskLimits {
-        let (used, capacity) =
-            disks.fold((0, 0), |sum: (u128, u128), it| (sum.0 + u128::from(it.used), sum.1 + u128::from(it.capacity)));
+        let (used, capacity) = disks.fold((0, 0), |sum: (u128, u128), it| {
+            (sum.0 + u128::from(it.used), sum.1 + u128::from(it.capacity))
+        });
         let (mean, full) = ((used * 100 / capacity.max(1)) as u64, (max_percent + 100) / 2);
         let nearly_full = (mean + 8).clamp(max_percent.min(full), full);
         DiskLimits { fill: nearly_full.saturating_sub(5), nearly_full, full }
@@ -100,7 +103,8 @@ impl DiskUse {
     pub fn fits(self, bytes: u64, percent: u64) -> bool {
         let after = DiskUse { used: self.used.saturating_add(bytes), ..self };
         !after.exceeds(percent)
-            || (bytes < SMALL_REPLICA_BYTES && after.used.saturating_add(SMALL_REPLICA_BYTES) <= self.capacity)
+            || (bytes < SMALL_REPLICA_BYTES
+                && after.used.saturating_add(SMALL_REPLICA_BYTES) <= self.capacity)
     }
 }
 
@@ -134,23 +138,23 @@ pub enum Obstacle {
 pub struct Plan {
     /// At most one for each partition, ordered by cause. Within a cause, the most useful come first.
     pub moves: Vec<PlannedMove>,
+    /// They relieve nearly full log directories. Their partitions are not in `moves`.
+    pub dir_moves: Vec<DirMove>,
     /// The partitions with a required change that is impossible. It holds up no other partition.
     pub unplaced: Vec<(usize, Obstacle)>,
 }
 
 /// A log directory of one broker.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct PlanDir {
     pub disk: DiskUse,
     pub is_cordoned: bool,
-    /// The sizes of the replicas that may move.
-    pub replicas: Vec<u64>,
 }
 
+/// Moves the replica on `broker` to the log directory at position `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirMove {
-    pub from: usize,
-    /// The position in the `replicas` of `from`.
-    pub replica: usize,
+    pub partition: usize,
+    pub broker: usize,
     pub to: usize,
 }

@@ -17,15 +17,18 @@ const BYTES: usize = 1;
 const COPIED_KINDS: usize = 3;
 
 /// Counts matter little, except for idle partitions, which have no other load.
-const IMPORTANCE: Load = [0.03, 1.0, 2.0, 0.06, 0.05];
-/// The importance of a topic's own spread, relative to that of the cluster.
-const TOPIC_IMPORTANCE: f64 = 0.35;
+const IMPORTANCE: Load = [0.003, 1.0, 2.0, 0.006, 0.05];
+/// The importance of a topic's own spread, relative to that of the cluster. Other topics must not hide its uneven counts.
+const TOPIC_IMPORTANCE: Load = [10.0, 0.35, 0.35, 10.0, 0.35];
 /// The share by which a broker's load may be wrong.
 const NOISE: Load = [0.001, 0.015, 0.04, 0.001, 0.02];
 /// How much caution adds to the noise.
 const CAUTION: Load = [0.5, 0.7, 1.0, 0.5, 0.7];
-/// A smaller difference between two brokers is no reason for a move. Bytes are in KiB.
-const NEGLIGIBLE: Load = [0.0, 1024.0, 32.0 * 1024.0, 0.0, 1024.0];
+/// How much caution delays a weight for its own size. Otherwise a huge partition would move away from small ones.
+const INERTIA: Load = [0.0, 0.7, 1.0, 0.0, 0.7];
+/// A smaller difference between two brokers is no reason for a move. Bytes are in KiB. No value is zero, so that a rounding
+/// error cannot make a neutral move look like a gain.
+const NEGLIGIBLE: Load = [1e-4, 1024.0, 32.0 * 1024.0, 1e-4, 1024.0];
 /// A kind of load loses importance if its mean is below this multiple of `NEGLIGIBLE`.
 const SIGNIFICANT: f64 = 16.0;
 /// The price of copying bytes that need not move for their own sake. It limits the copies that only exchange load.
@@ -97,16 +100,18 @@ impl Loads {
     ) -> Loads {
         let mean = |total: Load| total.map(|it| it / sharing.max(1) as f64);
         let significant = |load: Load| from_fn(|k| load[k].max(SIGNIFICANT * NEGLIGIBLE[k]).max(1.0));
-        let cluster_mean: Load = significant(mean(total_and_largest(partitions).0));
+        let cluster_fair = mean(total_and_largest(partitions).0);
+        let cluster_mean: Load = significant(cluster_fair);
         let topics = topics.iter().map(|range| {
             let (total, largest) = total_and_largest(&partitions[range.clone()]);
             // No assignment takes every broker below the largest replica.
-            let fair: Load = significant(from_fn(|k| mean(total)[k].max(largest[k])));
-            let scale = from_fn(|k| TOPIC_IMPORTANCE * IMPORTANCE[k] / (cluster_mean[k] * fair[k]));
+            let fair: Load = from_fn(|k| mean(total)[k].max(largest[k]));
+            let topic_mean: Load = significant(fair);
+            let scale = from_fn(|k| TOPIC_IMPORTANCE[k] * IMPORTANCE[k] / (cluster_mean[k] * topic_mean[k]));
             Topic { rows: Vec::new(), scale, fair_kib: fair[BYTES] }
         });
         let scale = from_fn(|k| IMPORTANCE[k] / (cluster_mean[k] * cluster_mean[k]));
-        let cluster = Table { rows: vec![[0.0; KINDS]; brokers], scale, fair_kib: cluster_mean[BYTES] };
+        let cluster = Table { rows: vec![[0.0; KINDS]; brokers], scale, fair_kib: cluster_fair[BYTES] };
         Loads { topic: cluster.clone(), cluster, topics: topics.collect(), selected: None }
     }
 
@@ -148,12 +153,14 @@ impl Loads {
         let prices: [Load; 2] = tables.map(|table| from_fn(|k| weight[k] * table.scale[k]));
         Offer {
             kib: weight[BYTES],
+            toll: TOLL * self.cluster.fair_kib * self.cluster.scale[BYTES],
             fair_kib: tables.map(|it| it.fair_kib),
             rows: tables.map(|it| &*it.rows),
             relief: prices.map(|price| from_fn(|k| price[k] * (1.0 - doubt[k]))),
             cost: prices.map(|price| from_fn(|k| price[k] * (1.0 + doubt[k]))),
             threshold: from_fn(|k| {
-                (prices[0][k] + prices[1][k]) * (weight[k] * (1.0 - NOISE[k]) + NEGLIGIBLE[k])
+                (prices[0][k] + prices[1][k])
+                    * (weight[k] * (1.0 - doubt[k] + caution * INERTIA[k]) + NEGLIGIBLE[k])
             }),
         }
     }
@@ -176,6 +183,8 @@ pub(super) struct Offer<'a> {
     /// A move gains nothing unless the brokers differ by more than the weight itself.
     threshold: Load,
     kib: f64,
+    /// The price of each KiB that need not move.
+    toll: f64,
     fair_kib: [f64; 2],
 }
 
@@ -206,7 +215,7 @@ impl Offer<'_> {
             |table| (kib(table, from) - kib(table, to) - WIDE_GAPS[table] * self.fair_kib[table]) / 2.0;
         let mean = self.fair_kib[0];
         let needed = (kib(0, from) - mean).min(mean - kib(0, to)).max(excess(0)).max(excess(1));
-        let toll = TOLL * (self.kib - needed.clamp(0.0, self.kib)) / mean;
+        let toll = self.toll * (self.kib - needed.clamp(0.0, self.kib));
         gain > self.threshold[..COPIED_KINDS].iter().sum::<f64>() + toll
     }
 }

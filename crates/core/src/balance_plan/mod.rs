@@ -13,10 +13,11 @@ mod placement;
 mod plan_test;
 #[cfg(test)]
 mod rounds_test;
+mod space;
 mod spread;
 
 use assignment::Assignment;
-pub use disks::plan_dirs;
+
 pub use interface::*;
 
 /// The moves that take `partitions` to the goals of `scope`.
@@ -25,9 +26,10 @@ pub fn plan(brokers: &[PlanBroker], partitions: &[PlanPartition], scope: Scope, 
     let unplaced = assignment.place();
     // Running moves show that an earlier round has started the work.
     let is_running = partitions.iter().any(|it| it.mobility == Mobility::Fixed);
+    let mut dir_moves = Vec::new();
     if scope == Scope::Balance {
         assignment.span_racks();
-        assignment.relieve_disks();
+        dir_moves = assignment.relieve_disks();
         assignment.spread(is_running);
     }
     let mut moves = assignment.into_moves();
@@ -35,5 +37,5 @@ pub fn plan(brokers: &[PlanBroker], partitions: &[PlanPartition], scope: Scope, 
     if is_running && moves.iter().any(|it| it.cause != Cause::Leader) {
         moves.retain(|it| it.cause != Cause::Leader);
     }
-    Plan { moves, unplaced }
+    Plan { moves, dir_moves, unplaced }
 }

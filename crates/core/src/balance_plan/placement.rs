@@ -34,6 +34,16 @@ impl Assignment<'_> {
         self.brokers[broker].placement == Placement::Drained
     }
 
+    /// A move to a lower replication factor ends only when all its replicas are in sync. One that lags on a broker that is not open, as
+    /// on an offline one, may never be.
+    fn must_leave(&self, index: usize, broker: usize) -> bool {
+        let partition = &self.partitions[index];
+        self.is_drained(broker)
+            || (partition.replication_factor < partition.replicas.len()
+                && partition.lagging.contains(&broker)
+                && self.brokers[broker].placement != Placement::Open)
+    }
+
     fn place_partition(&mut self, index: usize, cause: Cause) -> Result<(), Obstacle> {
         let factor = self.partitions[index].replication_factor;
         while self.planned[index].replicas.len() > factor
@@ -44,13 +54,13 @@ impl Assignment<'_> {
         let kept = self.planned[index]
             .replicas
             .iter()
-            .filter(|it| self.brokers[**it].placement == Placement::Cordoned);
+            .filter(|it| self.brokers[**it].placement != Placement::Open && !self.must_leave(index, **it));
         if kept.count() + self.open.len() < factor {
             return Err(Obstacle::TooFewBrokers);
         }
         for position in 0..factor {
             let replica = self.planned[index].replicas.get(position).copied();
-            if replica.is_none_or(|it| self.is_drained(it)) {
+            if replica.is_none_or(|it| self.must_leave(index, it)) {
                 let to = self.destination(index, position).ok_or(Obstacle::NoDiskSpace)?;
                 match replica {
                     Some(_) => self.replace(index, cause, position, to),
@@ -84,14 +94,21 @@ impl Assignment<'_> {
         })
     }
 
-    /// The best broker for a required replica at `position`: by rack, then by disk space, and then by load.
+    /// The best broker for a required replica at `position`: by rack, then by disk space, and then by load. A full disk is the
+    /// last resort, and only for a small replica.
     fn destination(&self, index: usize, position: usize) -> Option<usize> {
         let offer = self.loads.offer(&self.partitions[index], Role::at(position), 0.0);
+        let (space, bytes, limits) = (&self.space, self.partitions[index].bytes, self.limits);
         let candidates = self.open.iter().copied().filter(|to| {
-            !self.planned[index].replicas.contains(to) && self.fits(index, *to, self.limits.full)
+            !self.planned[index].replicas.contains(to) && space.takes_required(*to, bytes, limits)
         });
         lowest(candidates, |&to| {
-            (self.rack_peers(index, position, to), !self.fits(index, to, self.limits.fill), offer.cost(to))
+            (
+                !space.stays_within(to, bytes, limits.full),
+                self.rack_peers(index, position, to),
+                !space.takes_optional(to, bytes, limits),
+                offer.cost(to),
+            )
         })
     }
 
@@ -117,6 +134,7 @@ impl Assignment<'_> {
         let crowded = (0..replicas.len()).filter(|it| peers(*it) > 0);
         let position = lowest(crowded, |&it| (Reverse(peers(it)), -offer.relief(replicas[it])))?;
         let to = self.destination(index, position)?;
-        (self.rack_peers(index, position, to) < peers(position)).then_some((position, to))
+        let has_space = self.space.stays_within(to, self.partitions[index].bytes, self.limits.full);
+        (has_space && self.rack_peers(index, position, to) < peers(position)).then_some((position, to))
     }
 }

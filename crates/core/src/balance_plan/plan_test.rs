@@ -9,7 +9,7 @@ pub(super) const LIMITS: DiskLimits = DiskLimits { fill: 75, nearly_full: 80, fu
 const GIB: u64 = 1 << 30;
 
 pub(super) fn brokers(racks: &[usize]) -> Vec<PlanBroker> {
-    racks.iter().map(|&rack| PlanBroker { rack, placement: Placement::Open, disk: None }).collect()
+    racks.iter().map(|&rack| PlanBroker { rack, placement: Placement::Open, dirs: Vec::new() }).collect()
 }
 
 pub(super) fn partition(bytes: u64, replicas: Vec<usize>) -> PlanPartition {
@@ -48,16 +48,16 @@ fn planned(
     plan.unplaced.first().map_or(Ok(after), |it| Err(*it))
 }
 
-/// A disk of 100 GiB.
-fn disk(used_gib: u64) -> DiskUse {
-    DiskUse { used: used_gib * GIB, capacity: 100 * GIB }
+/// A log directory of 100 GiB.
+fn dir(used_gib: u64) -> PlanDir {
+    PlanDir { disk: DiskUse { used: used_gib * GIB, capacity: 100 * GIB }, is_cordoned: false }
 }
 
 fn with_disks(racks: &[usize], used_gib: &[u64]) -> Vec<PlanBroker> {
     brokers(racks)
         .into_iter()
         .zip(used_gib)
-        .map(|(it, used)| PlanBroker { disk: Some(disk(*used)), ..it })
+        .map(|(it, used)| PlanBroker { dirs: vec![dir(*used)], ..it })
         .collect()
 }
 
@@ -292,21 +292,107 @@ fn leaders_wait_for_the_copies_that_follow_a_running_move() {
 }
 
 #[test]
+fn a_lower_replication_factor_keeps_no_offline_replica() {
+    let mut brokers = brokers(&[0; 5]);
+    (brokers[3].placement, brokers[4].placement) = (Placement::Cordoned, Placement::Cordoned);
+    let before =
+        [PlanPartition { replication_factor: 3, lagging: vec![3, 4], ..partition(GIB, vec![1, 2, 3, 4]) }];
+    assert_eq!(planned(&brokers, &before, Scope::Place).expect("a plan")[0].replicas, [1, 2, 0]);
+    brokers[0].placement = Placement::Cordoned;
+    assert_eq!(planned(&brokers, &before, Scope::Place), Err((0, Obstacle::TooFewBrokers)));
+}
+
+#[test]
+fn pinned_partitions_do_not_unbalance_another_topic() {
+    let pinned = PlanPartition { topic: 1, mobility: Mobility::OnlyRequired, ..partition(0, vec![0]) };
+    for bytes in [0, 2 << 20, GIB] {
+        let after =
+            balanced(&[0; 3], &[vec![partition(bytes, vec![0, 1]); 6], vec![pinned.clone(); 3]].concat());
+        assert_eq!((loads(&after[..6], false), loads(&after[..6], true)), ([4, 4, 4, 0], [2, 2, 2, 0]));
+    }
+}
+
+#[test]
+fn a_topic_of_a_few_megabytes_is_spread() {
+    let lists = [[0, 1, 2], [1, 2, 0], [2, 1, 3], [1, 2, 4], [3, 4, 0]];
+    let after = balanced(&[0; 5], &lists.map(|it| partition(3 << 20, it.to_vec())));
+    assert_eq!(loads(&after, false), [3; 4]);
+}
+
+#[test]
+fn idle_topics_with_one_partition_are_spread() {
+    let after = balanced(&[0; 2], &topics_of(1, &[on_broker(0, 12, 0), on_broker(1, 8, 0)]));
+    assert_eq!(loads(&after, false), [10, 10, 0, 0]);
+}
+
+#[test]
 fn log_directories_are_relieved_with_few_bytes() {
-    let dir = |used, is_cordoned, gib: &[u64]| PlanDir {
-        disk: disk(used),
-        is_cordoned,
-        replicas: gib.iter().map(|it| it * GIB).collect(),
-    };
     let moved = |used, gib: &[u64], other| {
-        let moves = plan_dirs(&[dir(used, false, gib), dir(0, true, &[]), dir(other, false, &[5])], LIMITS);
-        assert!(moves.iter().all(|it| (it.from, it.to) == (0, 2)), "{moves:?}");
-        Vec::from_iter(moves.iter().map(|it| gib[it.replica]))
+        let mut brokers = brokers(&[0]);
+        brokers[0].dirs = vec![dir(used), PlanDir { is_cordoned: true, ..dir(0) }, dir(other)];
+        let before = Vec::from_iter(gib.iter().map(|it| partition(it * GIB, vec![0])));
+        let moves = plan(&brokers, &before, Scope::Balance, LIMITS).dir_moves;
+        assert!(moves.iter().all(|it| (it.broker, it.to) == (0, 2)), "{moves:?}");
+        Vec::from_iter(moves.iter().map(|it| gib[it.partition]))
     };
     assert_eq!(moved(80, &[40, 4, 3], 10), [0; 0]);
     assert_eq!(moved(82, &[40, 3, 4, 2, 0], 10), [4, 3]);
     assert_eq!(moved(85, &[40, 1, 20], 10), [20]);
     assert_eq!(moved(85, &[40, 4, 3, 2], 70), [4]);
+}
+
+#[test]
+fn other_brokers_take_what_does_not_fit_in_another_directory() {
+    let mut brokers = with_disks(&[0; 2], &[0, 17]);
+    brokers[0].dirs = vec![dir(70), dir(88)];
+    let in_full_dir = vec![PlanPartition { dirs: vec![1], ..partition(4 * GIB, vec![0]) }; 4];
+    let before = [on_broker(0, 4, 4), in_full_dir, on_broker(1, 4, 4)].concat();
+    let plan = plan(&brokers, &before, Scope::Balance, LIMITS);
+    assert_eq!(plan.dir_moves, [DirMove { partition: 4, broker: 0, to: 0 }]);
+    assert_eq!(
+        Vec::from_iter(plan.moves.iter().map(|it| (it.partition, it.cause))),
+        [(5, Cause::Disk), (6, Cause::Disk)]
+    );
+}
+
+#[test]
+fn a_copy_must_fit_one_open_directory() {
+    let mut brokers = with_disks(&[0; 4], &[0, 0, 0, 30]);
+    brokers[0].placement = Placement::Drained;
+    brokers[1].dirs = vec![dir(50); 3];
+    brokers[2].dirs = vec![dir(50), PlanDir { is_cordoned: true, ..dir(0) }];
+    let before = [on_broker(0, 1, 48), on_broker(3, 1, 30)].concat();
+    assert_eq!(planned(&brokers, &before, Scope::Place).expect("a plan")[0].replicas, [3]);
+}
+
+#[test]
+fn a_full_disk_gets_small_replicas_only_as_the_last_resort() {
+    let (mut brokers, before) = (with_disks(&[0; 3], &[10, 95, 10]), on_broker(0, 6, 0));
+    let placed =
+        |brokers: &[PlanBroker]| loads(&planned(brokers, &before, Scope::Balance).expect("a plan"), false);
+    assert_eq!(placed(&brokers), [3, 0, 3, 0]);
+    brokers[0].placement = Placement::Drained;
+    assert_eq!(placed(&brokers), [0, 0, 6, 0]);
+    brokers[2].placement = Placement::Cordoned;
+    assert_eq!(placed(&brokers), [0, 6, 0, 0]);
+}
+
+#[test]
+fn leadership_passes_through_a_third_broker() {
+    let before = [[0, 1], [0, 1], [1, 2]].map(|it| partition(0, it.to_vec()));
+    let brokers = vec![PlanBroker { placement: Placement::Cordoned, ..brokers(&[0]).remove(0) }; 3];
+    let running = PlanPartition { topic: 1, mobility: Mobility::Fixed, ..partition(0, Vec::new()) };
+    let after = planned(&brokers, &[&before[..], &[running]].concat(), Scope::Balance).expect("a plan");
+    assert_eq!(loads(&after[..3], true), [1, 1, 1, 0]);
+}
+
+#[test]
+fn a_neutral_move_is_no_gain() {
+    for count in 3..40 {
+        let mut before = topics_of(1, &[on_broker(0, 1, 0), on_broker(1, 1, 0)]);
+        before[0].mobility = Mobility::Fixed;
+        assert_eq!(balanced(&vec![0; count], &before), before);
+    }
 }
 
 #[test]

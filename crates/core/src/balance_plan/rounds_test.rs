@@ -78,7 +78,7 @@ impl Cluster {
         }
         for broker in 0..self.brokers.len() {
             let used = self.bytes(broker);
-            self.brokers[broker].disk.iter_mut().for_each(|disk| disk.used = used);
+            self.brokers[broker].dirs.iter_mut().for_each(|dir| dir.disk.used = used);
         }
         let mut measured = self.partitions.clone();
         for it in &mut measured {
@@ -102,7 +102,7 @@ impl Cluster {
         assert!(cause < Cause::Racks || self.racks(&to) >= self.racks(&before.replicas));
         for &added in to.iter().filter(|it| !before.replicas.contains(it)) {
             assert!(cause != Cause::Leader && self.brokers[added].placement == Placement::Open);
-            if let Some(disk) = &mut self.brokers[added].disk {
+            for PlanDir { disk, .. } in &mut self.brokers[added].dirs {
                 assert!(disk.fits(before.bytes, if cause < Cause::Disk { LIMITS.full } else { LIMITS.fill }));
                 disk.used += before.bytes;
             }
@@ -138,7 +138,8 @@ fn mixed(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(rng.split(), brokers, used, partitions, factor);
     let mean = (0..count).map(|it| cluster.bytes(it)).sum::<u64>() / count as u64;
     for broker in &mut cluster.brokers {
-        broker.disk = Some(DiskUse { used: 0, capacity: mean * (2 + rng.below(7)) / 2 });
+        let disk = DiskUse { used: 0, capacity: mean * (2 + rng.below(7)) / 2 };
+        broker.dirs = vec![PlanDir { disk, is_cordoned: false }];
     }
     cluster.brokers[0].placement =
         [Placement::Open, Placement::Cordoned, Placement::Drained][seed as usize % 3];

@@ -11,13 +11,16 @@ const START: f64 = 0.05;
 /// Bounds the time of a plan: the partitions, times the destinations that are compared for each, times the repetitions of `PASSES`.
 const EFFORT: usize = 800_000;
 const DESTINATIONS_MIN: usize = 8;
+/// The partitions on each side of one that may take part in its relay.
+const NEIGHBOURS: usize = 32;
 
 impl Assignment<'_> {
     /// If balancing `is_running`, it continues to its end.
     pub(super) fn spread(&mut self, is_running: bool) {
         let free: Vec<usize> = self.order.iter().copied().filter(|it| self.planned[*it].is_free).collect();
         let mut start = if is_running { 0.0 } else { START };
-        if !self.finds(&free, |it, index| it.better_leader(index, start))
+        if !is_running
+            && !self.finds(&free, |it, index| it.better_leader(index, start))
             && !self.finds(&free, |it, index| it.better_replica(index, start))
         {
             return;
@@ -25,7 +28,9 @@ impl Assignment<'_> {
         let repetitions = (self.effort() / self.open.len().max(DESTINATIONS_MIN)).max(1);
         self.change_leaders(&free, START);
         for _ in 0..repetitions {
-            _ = (0..repetitions).all(|_| self.change_leaders(&free, 0.0));
+            _ = (0..repetitions).all(|_| {
+                self.change_leaders(&free, 0.0) || (repetitions >= NEIGHBOURS && self.relay_leaders(&free))
+            });
             if !self.finds(&free, |it, index| it.better_replica(index, start)) {
                 return;
             }
@@ -65,10 +70,47 @@ impl Assignment<'_> {
         has_changed
     }
 
+    /// Passes leadership on through a third broker, for two brokers that share no suitable partition. True if a leader has changed.
+    fn relay_leaders(&mut self, partitions: &[usize]) -> bool {
+        let mut has_changed = false;
+        for &first in partitions.iter().filter(|it| self.partitions[**it].leader_rack.is_none()) {
+            self.select(first);
+            for position in 1..self.planned[first].replicas.len() {
+                let (relay, gain) =
+                    (self.planned[first].replicas[position], self.leader_gain(first, position));
+                if self.partitions[first].lagging.contains(&relay) {
+                    continue;
+                }
+                self.change(first, Cause::Leader, |replicas| replicas.swap(0, position));
+                let neighbours =
+                    first.saturating_sub(NEIGHBOURS)..self.partitions.len().min(first + NEIGHBOURS);
+                let second = neighbours
+                    .filter(|&it| it != first && self.partitions[it].topic == self.partitions[first].topic)
+                    .filter(|&it| {
+                        self.planned[it].is_free && self.planned[it].replicas.first() == Some(&relay)
+                    })
+                    .filter_map(|it| Some((it, self.better_leader(it, 0.0)?)))
+                    .find(|&(it, position)| gain + self.leader_gain(it, position) > 0.0);
+                // Without a second change, this takes back the first.
+                let (index, position) = second.unwrap_or((first, position));
+                self.change(index, Cause::Leader, |replicas| replicas.swap(0, position));
+                has_changed |= second.is_some();
+            }
+        }
+        has_changed
+    }
+
+    fn leader_gain(&self, index: usize, position: usize) -> f64 {
+        let (offer, replicas) =
+            (self.loads.offer(&self.partitions[index], Role::Leadership, 0.0), &self.planned[index].replicas);
+        offer.relief(replicas[0]) - offer.cost(replicas[position])
+    }
+
     fn move_replicas(&mut self, partitions: &[usize], caution: f64) {
         for &index in partitions {
             self.select(index);
-            while let Some((position, to)) = self.better_replica(index, caution) {
+            for _ in 0..self.planned[index].replicas.len() {
+                let Some((position, to)) = self.better_replica(index, caution) else { break };
                 self.replace(index, Cause::Spread, position, to);
             }
         }

@@ -7,7 +7,8 @@ use super::running::RunningMove;
 use super::traffic::Traffic;
 use super::{Facts, Key, pause};
 use crate::balance_plan::{
-    self, Cause, Mobility, Obstacle, Placement, PlanBroker, PlanDir, PlanPartition, PlannedMove, Scope,
+    self, Cause, DirMove, Mobility, Obstacle, Placement, PlanBroker, PlanDir, PlanPartition, PlannedMove,
+    Scope,
 };
 use crate::controller::decide::balance::CORDON_KEY;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
@@ -69,7 +70,7 @@ impl<'a> Model<'a> {
                 .and_then(|it| racks.binary_search(&it.rack.as_deref()).ok())
                 .unwrap_or(racks.len()),
             placement: placement(facts, demands, id),
-            disk: facts.loads.0.get(&id).and_then(|it| it.disk()),
+            dirs: plan_dirs(facts, id).unwrap_or_default(),
         });
         let (brokers, count) = (brokers.collect(), facts.image.topics().partition_count());
         let (states, partitions) = (Vec::with_capacity(count), Vec::with_capacity(count));
@@ -88,7 +89,7 @@ impl<'a> Model<'a> {
         for (number, topic) in facts.image.topics().iter().enumerate() {
             model.add_topic(number, topic, &racks, traffic, &moving);
         }
-        running.iter().filter(|it| !it.started.is_between_log_dirs()).for_each(|it| model.anticipate(it));
+        running.iter().for_each(|it| model.anticipate(it));
         model
     }
 
@@ -110,6 +111,7 @@ impl<'a> Model<'a> {
             settings.get("balance.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
         let leader_rack =
             settings.get("balance.leader.rack").and_then(|it| racks.binary_search(&Some(it.trim())).ok());
+        let has_several_dirs = self.brokers.iter().any(|it| it.dirs.len() > 1);
         for (index, partition) in topic.iter() {
             let key = (topic.id, index);
             let (size, [bytes_in, bytes_out]) = (facts.loads.size_of(key, partition), traffic.of(key));
@@ -125,12 +127,14 @@ impl<'a> Model<'a> {
             let factor = demands.factors.get(&topic.id).filter(|_| mobility != Mobility::Fixed);
             let lagging =
                 staying().filter(|id| !partition.isr.contains(id) && !partition.adding.contains(id));
+            let dirs = || staying().map(|id| facts.loads.replica(*id, key).map_or(0, |it| it.dir));
             self.partitions.push(PlanPartition {
                 topic: number,
                 replication_factor: factor.map_or(replicas.len(), |it| it.0),
                 bytes: size.unwrap_or(0),
                 bytes_in,
                 bytes_out,
+                dirs: if has_several_dirs { dirs().collect() } else { Vec::new() },
                 lagging: lagging.map(|id| self.position(*id)).collect(),
                 replicas,
                 leader_rack,
@@ -142,14 +146,20 @@ impl<'a> Model<'a> {
 
     /// Counts the space that a running move has yet to take and to free.
     fn anticipate(&mut self, running: &RunningMove) {
-        let (from, to) = (&running.started.from, &running.started.to);
-        let taken = running.copies.iter().map(|it| (it.broker, it.bytes_left.cast_signed()));
-        let freed = from.iter().filter(|id| !to.contains(id)).map(|id| (*id, -running.bytes.cast_signed()));
-        for (broker, bytes) in taken.chain(freed) {
+        let (loads, started) = (self.facts.loads, &running.started);
+        let taken =
+            running.copies.iter().map(|it| (it.broker, it.dir.unwrap_or(0), it.bytes_left.cast_signed()));
+        let freed = started.from.iter().filter_map(|&id| {
+            let dir = loads.replica(id, started.key())?.dir;
+            let changes_dir =
+                running.copies.iter().any(|it| it.broker == id && it.dir.is_some_and(|to| to != dir));
+            (changes_dir || !started.to.contains(&id)).then_some((id, dir, -running.bytes.cast_signed()))
+        });
+        for (broker, dir, bytes) in taken.chain(freed) {
             if let Ok(position) = self.ids.binary_search(&broker)
-                && let Some(disk) = &mut self.brokers[position].disk
+                && let Some(dir) = self.brokers[position].dirs.get_mut(dir)
             {
-                disk.used = disk.used.saturating_add_signed(bytes);
+                dir.disk.used = dir.disk.used.saturating_add_signed(bytes);
             }
         }
     }
@@ -161,7 +171,8 @@ impl<'a> Model<'a> {
 
     pub(super) fn propose(&self, scope: Scope) -> Proposals {
         let plan = balance_plan::plan(&self.brokers, &self.partitions, scope, self.facts.disk_limits);
-        let moves = plan.moves.iter().map(|it| self.proposal(it)).collect();
+        let dir_moves = plan.dir_moves.iter().filter_map(|it| self.dir_proposal(it));
+        let moves = plan.moves.iter().map(|it| self.proposal(it)).chain(dir_moves).collect();
         let mut proposals = Proposals { moves, ..Proposals::default() };
         for &(index, obstacle) in &plan.unplaced {
             let (name, factor) = (|| self.name(index), self.partitions[index].replication_factor);
@@ -188,13 +199,10 @@ impl<'a> Model<'a> {
             }
         }
         if scope == Scope::Balance {
-            let planned: FastSet<usize> = plan.moves.iter().map(|it| it.partition).collect();
-            let is_free = |index: &usize| {
-                self.partitions[*index].mobility == Mobility::Free && !planned.contains(index)
-            };
-            let free: Vec<usize> = (0..self.partitions.len()).filter(is_free).collect();
-            self.ids.iter().for_each(|id| self.propose_dir_moves(*id, &free, &mut proposals.moves));
-            proposals.elections = free.into_iter().filter(|it| needs_election(self.states[*it].1)).collect();
+            let planned: FastSet<usize> = proposals.moves.iter().map(|it| it.index).collect();
+            let free = (0..self.partitions.len())
+                .filter(|it| self.partitions[*it].mobility == Mobility::Free && !planned.contains(it));
+            proposals.elections = free.filter(|it| needs_election(self.states[*it].1)).collect();
         }
         proposals
     }
@@ -240,37 +248,18 @@ impl<'a> Model<'a> {
         Proposal { index, goal: goal.to_owned(), to, log_dir: None, reason }
     }
 
-    /// Plans only while nothing moves between the broker's log directories, because a copy takes space on both.
-    fn propose_dir_moves(&self, broker: NodeId, free: &[usize], moves: &mut Vec<Proposal>) {
-        let limits = self.facts.disk_limits;
-        let Some(load) = self.facts.loads.0.get(&broker).filter(|it| {
-            it.dirs.len() > 1
-                && it.futures.is_empty()
-                && it.fullest_disk().is_some_and(|it| it.exceeds(limits.nearly_full))
-        }) else {
-            return;
-        };
-        let dirs = load
-            .dirs
-            .iter()
-            .map(|it| Some(PlanDir { disk: it.disk?, is_cordoned: it.is_cordoned, replicas: Vec::new() }));
-        let Some(mut dirs) = dirs.collect::<Option<Vec<_>>>() else { return };
-        let mut indexes = vec![Vec::new(); dirs.len()];
-        for &index in free {
-            let (key, state) = self.states[index];
-            // The metadata names no directory below metadata.version 3.7-IV2, and a cancellation needs it.
-            if let Some(replica) =
-                load.replicas.get(&key).filter(|it| state.directory_of(broker) == Some(load.dirs[it.dir].id))
-            {
-                dirs[replica.dir].replicas.push(replica.bytes);
-                indexes[replica.dir].push(index);
-            }
-        }
-        moves.extend(balance_plan::plan_dirs(&dirs, limits).into_iter().map(|it| {
-            let index = indexes[it.from][it.replica];
-            let (to, goal) = (self.states[index].1.replicas.to_vec(), BALANCE_KEY.to_owned());
-            Proposal { index, to, log_dir: Some((broker, it.to)), reason: MoveReason::Disk, goal }
-        }));
+    fn dir_proposal(&self, planned: &DirMove) -> Option<Proposal> {
+        let (index, broker) = (planned.partition, self.ids[planned.broker]);
+        let ((key, state), load) = (self.states[index], self.facts.loads.0.get(&broker)?);
+        // The metadata names no directory below metadata.version 3.7-IV2, and a cancellation needs it.
+        let is_named = state.directory_of(broker) == Some(load.dirs[load.replicas.get(&key)?.dir].id);
+        is_named.then(|| Proposal {
+            index,
+            to: state.replicas.to_vec(),
+            log_dir: Some((broker, planned.to)),
+            reason: MoveReason::Disk,
+            goal: BALANCE_KEY.to_owned(),
+        })
     }
 
     /// The brokers that would write a copy.
@@ -306,6 +295,12 @@ pub(super) fn is_cordoned(facts: &Facts<'_>, id: NodeId) -> bool {
             .get(CORDON_KEY)
             .is_some_and(|it| it.trim() == "*")
         || facts.loads.0.get(&id).is_some_and(|load| load.dirs.iter().all(|dir| dir.is_cordoned))
+}
+
+/// `None` unless the disk of every log directory is known.
+fn plan_dirs(facts: &Facts<'_>, id: NodeId) -> Option<Vec<PlanDir>> {
+    let dirs = facts.loads.0.get(&id)?.dirs.iter();
+    dirs.map(|it| Some(PlanDir { disk: it.disk?, is_cordoned: it.is_cordoned })).collect()
 }
 
 fn placement(facts: &Facts<'_>, demands: &Demands, id: NodeId) -> Placement {
