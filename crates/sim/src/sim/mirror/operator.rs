@@ -17,10 +17,13 @@ use crate::admin::mirrors::{self, SwitchRequest};
 use crate::admin::topics::{self, NewTopic};
 use crate::env::Clock as _;
 use crate::metadata::MetadataImage;
-use crate::schema::mirror::{MirrorChange, MirrorOptions, NameFilter, TopicAction, TopicState};
+use crate::schema::mirror::{
+    GroupLocation, MirrorChange, MirrorOptions, NameFilter, TopicAction, TopicState,
+};
 use crate::sim::commands;
 use crate::sim::model::{KEPT, Slot, topic_name};
 use crate::sim::node::Machine;
+use crate::sim::workload::commit::group_id;
 use crate::sim::workload::mirrored::{self, reader};
 use crate::types::{ErrorCode, Offset};
 
@@ -258,6 +261,17 @@ impl World {
         };
         self.retry(&format!("wait until {} is {}", site.name, state.name()), async || {
             require(site.hosts.iter().all(|it| it.image().is_some_and(has_applied)), "a node is behind")
+        })
+        .await
+    }
+
+    /// Waits until the mirror copies the offsets of `group`. A member that joined earlier would start an unrelated local group.
+    pub(super) async fn until_following(&self, site: &Site, group: u32) -> Result<(), String> {
+        let follows = |image: Arc<MetadataImage>| {
+            image.group_location(MIRROR, &group_id(group)) == Some(GroupLocation::Source)
+        };
+        self.retry(&format!("wait until group {group} follows at {}", site.name), async || {
+            require(site.hosts.iter().any(|it| it.image().is_some_and(follows)), "it is not listed")
         })
         .await
     }

@@ -46,6 +46,7 @@ impl World {
         }
         self.create_mirrors(a, b).await?;
         self.copy(a, b, TRIMMED.0 + 1).await?;
+        self.until_following(b, EARLY_GROUP).await?;
         let cuts = Box::pin(self.move_clients(a, b, first, &mut workers)).await?;
 
         if first == SwitchKind::Failover {

@@ -22,7 +22,7 @@ const OFFSET_FETCH_VERSION: i16 = 7;
 const NO_GENERATION: i32 = -1;
 
 /// The name of a group.
-pub(super) fn group_id(group: u32) -> GroupId {
+pub(in crate::sim) fn group_id(group: u32) -> GroupId {
     GroupId(StrBytes::from_string(format!("group-{group}")))
 }
 
