@@ -374,8 +374,8 @@ async fn goals_and_settings_of_the_balancer_are_reported() {
     assert_findings(&report.blockers, &[]);
     let expected = [
         ("DURABILITY", "fsync"),
-        ("BALANCING", "drain broker 2"),
         ("NO_EFFECT", "cluster.balance.mode"),
+        ("BALANCING", "drain broker 2"),
         ("OTTLA_TOPIC_CONFIG", "alpha"),
     ];
     assert_findings(&report.warnings, &expected);

@@ -1,6 +1,6 @@
 //! The RPCs of the balancer on a node with an authorizer. The sweep cannot generate their JSON.
 
-use crate::node::data_acls::{SECURED, allow};
+use crate::node::data_acls::{ALICE, BOB, SECURED, allow, connect};
 use crate::node::test_node::on_a_node_with;
 use crate::schema::balance::{
     BalanceCommand, BalanceCommandResult, BalanceQuery, BalanceStatus, Objective, RoundSteps,
@@ -25,8 +25,8 @@ async fn describe(client: &mut Client) -> Result<(), ErrorCode> {
 #[test]
 fn goals_need_alter_and_the_steps_of_a_round_need_cluster_action() {
     on_a_node_with(SECURED, |machine, mut admin| async move {
-        let operator = &mut Client::connect(&machine.net, 9094).await.unwrap();
-        let peer = &mut Client::connect(&machine.net, 9095).await.unwrap();
+        let operator = &mut connect(&machine, ALICE).await;
+        let peer = &mut connect(&machine, BOB).await;
         let state = BalanceCommand::State { objectives: vec![Objective::Balance], throttle: None };
         let cancel = BalanceCommand::Cancel { objectives: Vec::new() };
         let round = BalanceCommand::Round(RoundSteps::default());

@@ -35,8 +35,8 @@ use crate::types::ErrorCode::{
 use crate::types::Offset;
 use crate::wire::records::BatchBuilder;
 
-const ALICE: u16 = 9094;
-const BOB: u16 = 9095;
+pub(super) const ALICE: u16 = 9094;
+pub(super) const BOB: u16 = 9095;
 /// The clients of the fixture's own listener are super users.
 pub(super) const SECURED: &[&str] = &[
     "listeners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093,ALICE://127.0.0.1:9094,BOB://127.0.0.1:9095",
@@ -52,7 +52,7 @@ const OK: ErrorCode = ErrorCode::None;
 const FOLLOWER: i32 = 7;
 const FOLLOWER_EPOCH: i64 = 1000;
 
-async fn connect(machine: &Machine, port: u16) -> Client {
+pub(super) async fn connect(machine: &Machine, port: u16) -> Client {
     Client::connect(&machine.net, port).await.expect("a connection")
 }
 

@@ -52,6 +52,8 @@ enum Shows {
     Metrics,
     /// In the limits of tiered storage, or in what a tiered topic obeys; has a test of its own.
     Tiering,
+    /// In the balancer's next round, which reads it from the layers; has tests of its own.
+    Balancing,
     /// It is refused, for listeners do not change while the node runs.
     Refused,
 }
@@ -59,6 +61,10 @@ enum Shows {
 /// Every key that may change while a broker runs and that is not without effect, and another value for it.
 const TABLE: &[(&str, &str, Shows)] = &[
     ("acks.all.durability", "fsync", Shows::Partition),
+    ("cluster.balance.disk.max.percent", "70", Shows::Balancing),
+    ("cluster.balance.interval.ms", "1000", Shows::Balancing),
+    ("cluster.balance.mode", "off", Shows::Balancing),
+    ("cluster.balance.replace.after.ms", "60000", Shows::Balancing),
     ("compression.gzip.level", "2", Shows::Partition),
     ("compression.type", "gzip", Shows::Partition),
     ("compression.zstd.level", "4", Shows::Partition),
@@ -182,6 +188,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::ShareGroups
         | Shows::Metrics
         | Shows::Tiering
+        | Shows::Balancing
         | Shows::Refused => String::new(),
     }
 }
@@ -203,8 +210,9 @@ fn what_changes_while_the_node_runs_is_seen() {
         for (key, value, shows) in TABLE {
             let per_broker = broker::update_mode(key) == Some(Update::PerBroker);
             // All brokers must have the same while eligible leader replicas are on, and some value.
-            let of_all = *key == "min.insync.replicas";
-            let take_back = if of_all { (*key, SET, "1") } else { (*key, DELETE, "") };
+            let is_min_isr = *key == "min.insync.replicas";
+            let of_all = is_min_isr || *shows == Shows::Balancing;
+            let take_back = if is_min_isr { (*key, SET, "1") } else { (*key, DELETE, "") };
             for broker in if per_broker {
                 &["1"][..]
             } else if of_all {

@@ -16,6 +16,7 @@ use crate::api::registry::PRIVATE;
 use crate::client::MembershipProof;
 use crate::env::{Env, Seeds, Tasks};
 use crate::schema::messages::act_as_user::ActAsUserRequest;
+use crate::schema::messages::balance::CollectLoadRequest;
 use crate::schema::messages::consumer_start::ConsumerStartRequest;
 use crate::schema::messages::describe_lag::DescribeLagRequest;
 use crate::schema::messages::mirror::MirrorGroupsRequest;
@@ -102,6 +103,7 @@ fn brokers_with_different_listeners_serve_each_other_and_no_client() {
             only_nodes_can_send::<ConsumerStartRequest>(&net, &nodes).await,
             only_nodes_can_send::<MirrorGroupsRequest>(&net, &nodes).await,
             only_nodes_can_send::<SchemaLogRequest>(&net, &nodes).await,
+            only_nodes_can_send::<CollectLoadRequest>(&net, &nodes).await,
             only_nodes_can_send::<ActAsUserRequest>(&net, &nodes).await,
         ];
         tested.sort_unstable();

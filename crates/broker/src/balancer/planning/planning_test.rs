@@ -176,8 +176,12 @@ fn a_round_starts_only_a_few_moves_and_a_stalled_one_frees_its_slot() {
 
 #[test]
 fn continuous_balancing_pauses_and_says_why() {
-    let shrunk =
-        PartitionChangeRecord { topic_id: TOPIC_ID, isr: Some(vec![1]), ..PartitionChangeRecord::default() };
+    let shrunk = PartitionChangeRecord {
+        topic_id: TOPIC_ID,
+        partition_id: 0,
+        isr: Some(vec![1]),
+        ..PartitionChangeRecord::default()
+    };
     let cancelled = Goal { cancelled: Some("Ctrl-C".to_owned()), ..goal(Objective::Drain { broker: 4 }) };
     let causes: [(&str, &dyn Fn(&mut Cluster)); 6] = [
         ("an operator has recently cancelled", &|it| it.apply(goal_record(&cancelled))),
