@@ -447,7 +447,7 @@ pub(super) const RULES: &[AccessRule] = &[
     ),
     rule(
         messages::balance::DescribeBalanceRequest::KEY,
-        &[check(ClusterAction, Cluster, Other("the other check decides")), check(Describe, Cluster, Whole)],
+        &[check(ClusterAction, Cluster, Next), check(Describe, Cluster, Whole)],
     ),
     nodes_only!(messages::balance::CollectLoadRequest),
 ];
