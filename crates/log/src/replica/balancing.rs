@@ -63,7 +63,7 @@ impl<'a> Balancing<'a> {
         let mut samples = self.replicas.shared.stats.produce_latency.lock();
         match samples.count() {
             0 => Some(Duration::ZERO),
-            ..LATENCY_SAMPLES_MIN => None,
+            1..LATENCY_SAMPLES_MIN => None,
             _ => {
                 let p99_ms = Histogram::quantile_ms(&std::mem::take(&mut *samples), 0.99);
                 Some(Duration::from_secs_f64(p99_ms / 1e3).max(Duration::from_micros(1)))
