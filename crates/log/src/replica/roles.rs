@@ -82,6 +82,9 @@ impl ReplicaManager {
         }
         self.shared.predecessors.note(self.node_id, image, delta);
         applied.late_opens.retain(|(id, _), _| !delta.topics_deleted.contains_key(id));
+        if !delta.topics_deleted.is_empty() {
+            self.logs.dirs().iter().for_each(|dir| dir.note_deleted_topic());
+        }
         let deleted =
             delta.topics_deleted.iter().filter_map(|(id, name)| self.delete_topic(image, delta, *id, name));
         self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());

@@ -122,6 +122,11 @@ impl LogDir {
         self.with_journal(Journal::commit_revocations)
     }
 
+    /// Has the journal erase the records of the logs that have left this directory, or are about to.
+    pub(crate) fn note_deleted_topic(&self) {
+        self.journal().inspect(|journal| journal.note_deleted_topic());
+    }
+
     pub(in crate::storage) fn tick_journal(&self, now: Ms) {
         if let Some(journal) = self.journal() {
             journal.tick(now, self.is_full());

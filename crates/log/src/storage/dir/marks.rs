@@ -173,7 +173,7 @@ impl LogDir {
     pub(in crate::storage) fn unregister(&self, tp: &TopicPartition) {
         let mut table = self.table.lock();
         if table.with_data.contains(tp) {
-            self.journal().inspect(|journal| journal.request_scrub());
+            self.journal().inspect(|journal| journal.note_removed_log());
         }
         if table.held.contains_key(tp) {
             table.obsolete_held.insert(tp.clone());

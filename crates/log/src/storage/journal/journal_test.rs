@@ -604,6 +604,9 @@ fn the_records_of_a_deleted_log_leave_both_files() {
     assert_eq!(payloads(), [true, true]);
     broker.manager.retire(broker.logs.remove(1), uuid::Uuid::from_u128(1)).unwrap();
     broker.manager.tick(NOW);
+    assert!(!broker.dir().is_journal_checkpoint_due(), "a replica that moves away stalls no commit");
+    broker.dir().note_deleted_topic();
+    broker.manager.tick(NOW);
     while broker.dir().is_journal_checkpoint_due() {
         broker.produce();
         broker.checkpoint();

@@ -111,10 +111,15 @@ struct Generation {
     write_back: WriteBack,
 }
 
-/// Removes the records of deleted logs from the files, where retired frames would keep them until they are overwritten.
+/// Removes the records of deleted topics from the files, where retired frames would keep them until they are overwritten.
+///
+/// Freeing a file can stall the commits for 100 ms and more, so a replica that has only moved away causes no scrub until a topic is deleted.
 #[derive(Default)]
 struct Scrub {
     is_wanted: bool,
+    /// The files may have records of a log that has left the directory.
+    has_removed_log: bool,
+    has_deleted_topic: bool,
     began_at: Option<Ms>,
     /// How many of the next checkpoints empty their file.
     files_left: u8,
@@ -375,10 +380,11 @@ impl Journal {
         // Idle files keep their size and their reserve.
         let was_full = std::mem::replace(&mut state.was_disk_full, is_disk_full);
         state.scrub.is_wanted |= is_disk_full && !was_full && state.end.is_some();
+        state.scrub.is_wanted |= state.scrub.has_removed_log && state.scrub.has_deleted_topic;
         if state.scrub.is_wanted && state.scrub.began_at.is_none_or(|at| now.abs_diff(at) >= interval) {
             // A checkpoint that is in progress may have passed the point where it decides.
             let files_left = 2 + u8::from(state.sealed.is_some());
-            state.scrub = Scrub { is_wanted: false, began_at: Some(now), files_left };
+            state.scrub = Scrub { began_at: Some(now), files_left, ..Scrub::default() };
         }
         let active = &mut state.active;
         if active.bytes > 0 || !active.logs.is_empty() {
@@ -387,10 +393,15 @@ impl Journal {
         }
     }
 
-    /// Has both files emptied by the next checkpoints. That begins at most once in the interval of the checkpoints.
-    pub(super) fn request_scrub(&self) {
+    /// After this and [`Journal::note_deleted_topic`], in either order, the next checkpoints empty both files. That begins at most once
+    /// in the interval of the checkpoints.
+    pub(super) fn note_removed_log(&self) {
         let mut state = self.state.lock();
-        state.scrub.is_wanted |= state.end.is_some();
+        state.scrub.has_removed_log |= state.end.is_some();
+    }
+
+    pub(super) fn note_deleted_topic(&self) {
+        self.state.lock().scrub.has_deleted_topic = true;
     }
 
     /// Where the durable frames end. Returns `None` before the first commit and after [`Journal::close`].
