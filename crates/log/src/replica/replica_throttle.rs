@@ -8,6 +8,9 @@ use super::shared::Shared;
 use super::throttle::{LOOK_FOR_ROOM_MS, Quota, Throttles, holds};
 use crate::types::{Ms, NodeId};
 
+/// The size of a fetch of the balancer's copy while that keeps up with its rate.
+const PACED_FETCH_BYTES: u32 = 128 << 10;
+
 /// The leader's side of a partition's throttle.
 pub(super) struct ReplicaThrottle<'a> {
     partition: &'a Partition,
@@ -73,6 +76,19 @@ pub(super) fn fetch_delay(partition: &Partition) -> Option<Ms> {
         return Some(LOOK_FOR_ROOM_MS);
     }
     follower_quotas(partition).filter_map(|quota| quota.holds_back_for(partition.shared().now())).max()
+}
+
+/// The most that a follower fetches of the partition at once. The balancer's copies take small steps, because the sync of a large one delays
+/// the produces that share its disk, however low the rate is. A copy that falls behind its rate, as on a slow link, takes larger ones.
+pub(super) fn fetch_bytes_max(partition: &Partition, configured: u32) -> u32 {
+    let shared = partition.shared();
+    match shared.throttles.pacing(partition.key()).filter(|_| !may_hold_high_watermark(partition)) {
+        Some(quota) => {
+            let credit = u32::try_from(quota.credit(shared.now())).unwrap_or(u32::MAX);
+            credit.max(PACED_FETCH_BYTES).min(configured)
+        }
+        None => configured,
+    }
 }
 
 /// The limits that apply to a follower's next fetch: the operator's, and the balancer's.

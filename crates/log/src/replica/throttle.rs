@@ -102,6 +102,14 @@ impl Quota {
         bucket.is_empty().then(|| bucket.empty_for(rate).unwrap_or(WAIT_MS_MAX).clamp(1, WAIT_MS_MAX))
     }
 
+    /// The bytes that may be taken without a delay afterwards.
+    pub(super) fn credit(&self, now: Ms) -> i64 {
+        let Some(rate) = self.limited() else { return UNLIMITED };
+        let mut bucket = self.bucket.lock();
+        bucket.fill(rate, now);
+        i64::try_from(bucket.credit.max(0) / 1000).unwrap_or(UNLIMITED)
+    }
+
     pub(super) fn take(&self, bytes: i64, now: Ms) {
         if let Some(rate) = self.limited() {
             let mut bucket = self.bucket.lock();
@@ -211,6 +219,14 @@ mod tests {
         quota.take(100, 0);
         quota.adjust(200, 500);
         assert_eq!(quota.holds_back_for(500), Some(250));
+    }
+
+    #[test]
+    fn a_copy_that_falls_behind_its_rate_gains_credit() {
+        let quota = Quota::default();
+        quota.adjust(1000, 0);
+        quota.take(100, 0);
+        assert_eq!([0, 100, 400, 9000].map(|now| quota.credit(now)), [0, 0, 300, 1000]);
     }
 
     #[test]

@@ -307,7 +307,10 @@ impl Fetcher {
                         leader_epoch,
                         log_start,
                         synced,
-                        bytes_max: self.fetchers.settings.partition_bytes_max,
+                        bytes_max: replica_throttle::fetch_bytes_max(
+                            partition,
+                            self.fetchers.settings.partition_bytes_max,
+                        ),
                     })
                 }
                 Next::WaitUntil(_) | Next::Bounds => {
