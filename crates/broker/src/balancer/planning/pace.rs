@@ -1,7 +1,7 @@
 //! The copy limits. Each broker has a rate that rises while its producers' latency stays near its value without moves, and halves when
 //! it does not. A copy gets a share of the rates of its two brokers, on top of the partition's write rate, so that it always catches up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::types::NodeId;
 
@@ -11,8 +11,8 @@ const COPY_RATE_FIRST: f64 = (16 << 20) as f64;
 /// Latency suffers above `baseline * LATENCY_FACTOR + LATENCY_MARGIN_US`.
 const LATENCY_FACTOR: f64 = 1.5;
 const LATENCY_MARGIN_US: f64 = 500.0;
-/// The weight of a new sample in a baseline.
-const BASELINE_WEIGHT: f64 = 0.25;
+/// A baseline is the median of this many samples. One stall would raise a mean so far that no copy backs off.
+const BASELINE_SAMPLES: usize = 9;
 /// The write rate is smoothed, so the real one may be higher.
 const WRITE_RATE_FACTOR: f64 = 1.25;
 
@@ -28,8 +28,8 @@ pub(super) struct PacedCopy {
 #[derive(Default)]
 pub(super) struct Pace {
     rates: BTreeMap<NodeId, f64>,
-    /// Each broker's latency without moves, in microseconds.
-    baselines: BTreeMap<NodeId, f64>,
+    /// Each broker's last latencies without moves, in microseconds.
+    baselines: BTreeMap<NodeId, VecDeque<u64>>,
     /// The brokers whose last sample was too high. One such sample is often noise, so only the second lowers a rate.
     suspects: BTreeSet<NodeId>,
 }
@@ -43,18 +43,19 @@ impl Pace {
     }
 
     fn adopt(&mut self, broker: NodeId, latency_us: u64) {
-        let baseline = self.baselines.entry(broker).or_insert(latency_us as f64);
-        *baseline += BASELINE_WEIGHT * (latency_us as f64 - *baseline);
+        let samples = self.baselines.entry(broker).or_default();
+        samples.truncate(BASELINE_SAMPLES - 1);
+        samples.push_front(latency_us);
     }
 
     /// Takes the latencies of a period in which the cluster copied `copy_rate` bytes per second. A latency of 0 means no producers.
     pub(super) fn observe_moves(&mut self, latencies: &[(NodeId, u64)], copy_rate: u64) {
         // A new broker had no clients before the moves.
-        let highest = self.baselines.values().copied().reduce(f64::max);
+        let highest = self.baselines.values().map(median).max();
         let mut suffering = Vec::new();
         for &(id, latency) in latencies.iter().filter(|it| it.1 > 0) {
-            let baseline = *self.baselines.entry(id).or_insert(highest.unwrap_or(latency as f64));
-            if latency as f64 <= baseline * LATENCY_FACTOR + LATENCY_MARGIN_US {
+            let samples = self.baselines.entry(id).or_insert_with(|| [highest.unwrap_or(latency)].into());
+            if latency as f64 <= median(samples) as f64 * LATENCY_FACTOR + LATENCY_MARGIN_US {
                 self.suspects.remove(&id);
             } else if !self.suspects.insert(id) {
                 suffering.push(id);
@@ -110,6 +111,12 @@ impl Pace {
     }
 }
 
+fn median(samples: &VecDeque<u64>) -> u64 {
+    let mut sorted = Vec::from_iter(samples.iter().copied());
+    sorted.sort_unstable();
+    sorted[(sorted.len() - 1) / 2]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,6 +148,14 @@ mod tests {
         pace.observe_rest(&[(1, 4_000)]);
         (0..30).for_each(|_| pace.observe_moves(&[(1, 20_000), (2, 0)], 100 * MIB));
         assert!(limit(&pace, 0, None) > 16 * MIB);
+    }
+
+    #[test]
+    fn a_stall_before_the_moves_does_not_raise_the_baseline() {
+        let mut pace = Pace::default();
+        [4_000, 4_000, 250_000].into_iter().for_each(|latency| pace.observe_rest(&[(1, latency)]));
+        (0..2).for_each(|_| pace.observe_moves(&[(1, 9_000), (2, 0)], 8 * MIB));
+        assert_eq!(limit(&pace, 0, None), 8 * MIB);
     }
 
     #[test]
