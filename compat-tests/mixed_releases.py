@@ -19,7 +19,7 @@ from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
 
-COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe"}
+COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe", "0.4.0": "f2cab90d"}
 # The releases run too briefly to repay optimising all of their dependencies.
 BUILD = ["cargo", "build", "--locked", "--bin", "ottla",
          "--config=profile.dev.debug=false", "--config=profile.dev.incremental=false", "--config=profile.dev.package.'*'.opt-level=0"]
