@@ -24,6 +24,11 @@ const TOPIC_IMPORTANCE: Load = [10.0, 0.35, 0.35, 10.0, 0.35];
 const NOISE: Load = [0.001, 0.015, 0.04, 0.001, 0.02];
 /// How much caution adds to the noise.
 const CAUTION: Load = [0.5, 0.7, 1.0, 0.5, 0.7];
+/// Balancing starts only if a move gains at this caution. It ends at none, so that noise and growth do not start it again.
+pub(super) const START: f64 = 0.05;
+/// The caution that does not apply to a topic's own loads. Its counts do not drift, and weigh so much that any doubt about them
+/// would hide a large difference in the cluster.
+const TOPIC_CONFIDENCE: Load = [START, 0.0, 0.0, START, 0.0];
 /// How much caution delays a weight for its own size. Otherwise a huge partition would move away from small ones.
 const INERTIA: Load = [0.0, 0.7, 1.0, 0.0, 0.7];
 /// A smaller difference between two brokers is no reason for a move. Bytes are in KiB. No value is zero, so that a rounding
@@ -149,19 +154,20 @@ impl Loads {
     pub(super) fn offer(&self, partition: &PlanPartition, role: Role, caution: f64) -> Offer<'_> {
         let weight = role.weight(partition);
         let tables = [&self.cluster, &self.topic];
-        let doubt: Load = from_fn(|k| NOISE[k] + caution * CAUTION[k]);
+        let doubts: [Load; 2] = [[0.0; KINDS], TOPIC_CONFIDENCE]
+            .map(|confidence| from_fn(|k| NOISE[k] + (caution - confidence[k]).max(0.0) * CAUTION[k]));
+        let threshold = |table: usize, k: usize| {
+            weight[k] * (1.0 - doubts[table][k] + caution * INERTIA[k]) + NEGLIGIBLE[k]
+        };
         let prices: [Load; 2] = tables.map(|table| from_fn(|k| weight[k] * table.scale[k]));
         Offer {
             kib: weight[BYTES],
             toll: TOLL * self.cluster.fair_kib * self.cluster.scale[BYTES],
             fair_kib: tables.map(|it| it.fair_kib),
             rows: tables.map(|it| &*it.rows),
-            relief: prices.map(|price| from_fn(|k| price[k] * (1.0 - doubt[k]))),
-            cost: prices.map(|price| from_fn(|k| price[k] * (1.0 + doubt[k]))),
-            threshold: from_fn(|k| {
-                (prices[0][k] + prices[1][k])
-                    * (weight[k] * (1.0 - doubt[k] + caution * INERTIA[k]) + NEGLIGIBLE[k])
-            }),
+            relief: from_fn(|table| from_fn(|k| prices[table][k] * (1.0 - doubts[table][k]))),
+            cost: from_fn(|table| from_fn(|k| prices[table][k] * (1.0 + doubts[table][k]))),
+            threshold: from_fn(|k| prices[0][k] * threshold(0, k) + prices[1][k] * threshold(1, k)),
         }
     }
 }

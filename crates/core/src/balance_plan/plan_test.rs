@@ -427,3 +427,11 @@ fn random_plans_respect_cordons_and_racks_and_are_final() {
         assert_eq!(planned(&brokers, &after, Scope::Balance), Ok(after), "seed {seed}");
     }
 }
+
+#[test]
+fn topics_that_are_each_as_even_as_possible_hide_no_uneven_cluster() {
+    let topic = [on_broker(0, 4, 0), on_broker(1, 3, 0)].concat();
+    let after = balanced(&[0; 2], &topics_of(7, &vec![topic; 10]));
+    let [first, second, ..] = loads(&after, false);
+    assert!(first.abs_diff(second) <= 2, "{first} and {second}");
+}

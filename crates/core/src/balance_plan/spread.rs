@@ -1,13 +1,11 @@
 //! Evens out the [loads](super::loads) of the brokers, with leader changes first and then with replica moves.
 
 use super::assignment::{Assignment, lowest};
-use super::loads::Role;
+use super::loads::{Role, START};
 use super::{Cause, Placement};
 
 /// The caution of each pass over the partitions. It falls, so that the moves that gain most for their weight come first.
 const PASSES: [f64; 5] = [0.5, 0.28, 0.14, 0.06, 0.0];
-/// Balancing starts only if a move gains at this caution. It ends at none, so that noise and growth do not start it again.
-const START: f64 = 0.05;
 /// Bounds the time of a plan: the partitions, times the destinations that are compared for each, times the repetitions of `PASSES`.
 const EFFORT: usize = 800_000;
 const DESTINATIONS_MIN: usize = 8;
