@@ -4,18 +4,14 @@ use std::collections::BTreeSet;
 
 use super::Facts;
 use super::demands::Demands;
+use crate::controller::decide::balance::operator_reassignment;
 use crate::metadata::{Broker, Partition};
 use crate::types::NodeId;
 
 /// Pauses all moves. The operator's plan may conflict with ours, and it uses the same network and disks.
 pub(super) fn foreign_reassignment(facts: &Facts<'_>) -> Option<String> {
-    facts.image.topics().iter().find_map(|topic| {
-        let is_foreign = |index, it: &Partition| {
-            it.is_reassigning() && facts.image.balance_move((topic.id, index)).is_none()
-        };
-        let (index, _) = topic.iter().find(|(index, it)| is_foreign(*index, it))?;
-        Some(format!("an operator's reassignment of {}-{index} is in progress", topic.name))
-    })
+    let (topic, index) = operator_reassignment(facts.image)?;
+    Some(format!("an operator's reassignment of {topic}-{index} is in progress"))
 }
 
 /// The brokers with replicas that are offline and are not being emptied. Balancing around them would be undone when they return.

@@ -19,7 +19,7 @@ fn assert_found(seeds: &[u64], setting: (&'static str, &'static str), expected: 
 
 #[test]
 fn goals_are_reached_and_no_record_is_lost() {
-    for seed in [2, 15, 18, 26, 46, run_seed()] {
+    for seed in [2, 15, 26, 41, 46, run_seed()] {
         assert_passes(seed);
     }
 }

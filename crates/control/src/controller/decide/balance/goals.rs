@@ -27,6 +27,15 @@ pub fn occupied_brokers(image: &MetadataImage) -> BTreeSet<NodeId> {
     brokers
 }
 
+/// A partition that an operator is reassigning. The balancer starts no move meanwhile.
+pub fn operator_reassignment(image: &MetadataImage) -> Option<(&str, PartitionIndex)> {
+    image.topics().iter().find_map(|topic| {
+        let mut reassigning = topic.iter().filter(|(_, it)| it.is_reassigning());
+        let (index, _) = reassigning.find(|(index, _)| image.balance_move((topic.id, *index)).is_none())?;
+        Some((&*topic.name, index))
+    })
+}
+
 /// Checks that `objective` names something that exists. A broker that is decommissioned already is no error, so that the command can
 /// be repeated.
 pub fn new_goal(

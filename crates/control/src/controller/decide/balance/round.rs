@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::goals::{GoalState, cordon, goal_state, occupied_brokers};
+use super::goals::{GoalState, cordon, goal_state, occupied_brokers, operator_reassignment};
 use crate::controller::command::{ElectionKind, Reassignment};
 use crate::controller::decide::change::Electorate;
 use crate::controller::decide::{Facts, brokers, elections, reassign};
@@ -40,7 +40,10 @@ pub(super) fn decide(facts: &Facts<'_>, steps: &RoundSteps) -> Vec<MetadataRecor
     steps.cancelled.iter().for_each(|key| round.cancel(*key));
     // A controller that is cut off could not tell the new leaders of their election.
     if !facts.live.is_cut_off(facts.monotonic_ms) {
-        steps.started.iter().for_each(|(started, epoch)| round.start(started, *epoch));
+        // The round may have been planned just before an operator's reassignment.
+        if !steps.started.is_empty() && operator_reassignment(image).is_none() {
+            steps.started.iter().for_each(|(started, epoch)| round.start(started, *epoch));
+        }
         steps.elections.iter().for_each(|key| round.elect(*key));
     }
     let cordons = steps.cordons.iter().filter(|id| round.leaving.contains(id));
