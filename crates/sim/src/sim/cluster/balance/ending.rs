@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::changes::{open_goals, partitions};
 use super::disks::{FULL_PERCENT, GROWTH_BYTES};
 use super::operator::Operator;
+use super::scenario::MIB;
 use super::spread;
 use crate::metadata::MetadataImage;
 use crate::schema::balance::{BalanceMode, Objective};
@@ -40,6 +41,8 @@ impl Operator<'_> {
         } else if !self.rng.chance(4) {
             self.state(Objective::Balance).await?;
             self.reach_goals().await?;
+            // The files of the last replica that left are deleted at the broker's next tick.
+            self.pause(Duration::from_secs(2)).await?;
             spread::check(world, &world.image())?;
         }
         self.rest().await?;
@@ -126,18 +129,41 @@ impl Operator<'_> {
         left.map_or(Ok(()), |goal| Err(format!("{goal:?} is left")))
     }
 
+    /// True if a partition has grown by a twentieth since `time`. The simulated ones are so small that they do so within seconds.
+    fn has_grown_since(&self, time: Instant) -> bool {
+        let plans = self.world.scenario.partitions().map(|(_, plan)| plan);
+        plans.zip(&self.world.ledgers).any(|(plan, ledger)| {
+            let growth = plan.rates[1] * time.elapsed().as_secs();
+            ledger.bytes() >= MIB && 20 * growth >= ledger.bytes()
+        })
+    }
+
+    /// Nothing may move for a while. Growth may start the balancer once more, and then the time starts again.
     async fn rest(&self) -> Result<(), String> {
+        let balanced_at = self.world.changes.lock().last_change.0;
+        let mut change = self.change_at_rest().await?;
+        if change.is_some()
+            && self.world.scenario.mode == BalanceMode::On
+            && self.has_grown_since(balanced_at)
+        {
+            self.settle().await?;
+            change = self.change_at_rest().await?;
+        }
+        change.map_or(Ok(()), |it| Err(format!("under steady load, {it}")))
+    }
+
+    async fn change_at_rest(&self) -> Result<Option<String>, String> {
         let (world, began) = (self.world, Instant::now());
         world.model.note("nothing may move from now on");
         world.disks.iter().for_each(|it| world.model.note(it.to_string()));
         let acknowledged: Vec<usize> = world.ledgers.iter().map(Ledger::len).collect();
         let has_changed = |_: &MetadataImage| world.changes.lock().last_change.0 > began;
         if self.wait(world.scenario.interval * REST_INTERVALS, has_changed).await? {
-            return Err(format!("under steady load, {}", world.changes.lock().last_change.1));
+            return Ok(Some(world.changes.lock().last_change.1.clone()));
         }
         match world.ledgers.iter().zip(acknowledged).find(|(ledger, before)| ledger.len() == *before) {
             Some((ledger, _)) => Err(format!("{:?} takes no write after the faults are healed", ledger.slot)),
-            None => Ok(()),
+            None => Ok(None),
         }
     }
 

@@ -144,8 +144,15 @@ impl Spread<'_> {
     /// Tries each replica move within a rack, and each change of the leader.
     fn check_loads(&self, partition: &Loaded<'_>) -> Result<(), String> {
         let Partition { replicas, leader, .. } = partition.state;
+        // The broker chooses the log directory of a small replica, so balancing adds none where one is nearly full.
+        let is_safe = |to: NodeId| {
+            let mut disks = self.world.disks.iter().filter(|it| it.broker == to);
+            partition.bytes >= LARGE_BYTES || disks.all(|it| it.fits(0, NEARLY_FULL_PERCENT - 1))
+        };
         for &from in replicas {
-            for to in self.destinations(partition).filter(|to| self.rack(*to) == self.rack(from)) {
+            for to in
+                self.destinations(partition).filter(|to| self.rack(*to) == self.rack(from) && is_safe(*to))
+            {
                 self.check_move(partition, [from, to], true)?;
             }
         }
