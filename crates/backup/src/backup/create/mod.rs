@@ -1,0 +1,123 @@
+//! Adds restore points to a backup, through Kafka's protocol alone. See `docs/architecture/backup.md`.
+//!
+//! A [`run`] continues its [`parent`] manifest. It takes a [`cut`], and a [`pass`] copies each [`stream`] up to it. Any leader change
+//! ends the pass, and the next one begins with a new cut.
+
+mod cut;
+mod fetch;
+mod groups;
+mod layout;
+mod pacing;
+mod parent;
+mod pass;
+mod pending_commits;
+mod requests;
+mod run;
+mod selection;
+mod settings;
+mod stream;
+mod transactions;
+mod uploads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use self::parent::{CheckedPages, Parent};
+use self::run::{Run, Written};
+use self::selection::TopicSelection;
+use crate::admin::AdminClient;
+use crate::backup::format::Manifest;
+use crate::backup::{BackupError, BackupStore, DataBuilder, Progress, series_of};
+use crate::schema::mirror::NameFilter;
+
+/// A run starts again if a prune deletes the manifest that it continues, or if a page of that manifest turns out to be corrupt.
+const RUNS_MAX: u32 = 3;
+
+#[derive(Clone, Debug)]
+pub struct CreateOptions {
+    pub selection: NameFilter,
+    /// In bytes per second.
+    pub throttle: Option<u64>,
+    /// The first point copies everything again, and needs no object of an earlier point.
+    pub full: bool,
+    /// How long a run retries while partitions or brokers are unavailable.
+    pub patience: Duration,
+    /// A killed run loses at most this much of its work.
+    pub checkpoint_interval: Duration,
+    /// The size at which a data object is full.
+    pub object_bytes: usize,
+    /// A compacted partition is copied again when its stream has four times this size and four times that of its first copy.
+    pub recopy_bytes_min: u64,
+}
+
+impl Default for CreateOptions {
+    fn default() -> CreateOptions {
+        CreateOptions {
+            selection: NameFilter::default(),
+            throttle: None,
+            full: false,
+            patience: Duration::from_secs(60),
+            checkpoint_interval: Duration::from_secs(60),
+            object_bytes: DataBuilder::TARGET_BYTES,
+            recopy_bytes_min: 4 << 20,
+        }
+    }
+}
+
+/// One series of points. All that a run needs of earlier ones is in the store.
+pub struct Backup {
+    store: Arc<BackupStore>,
+    client: Arc<AdminClient>,
+    options: CreateOptions,
+    checked_pages: CheckedPages,
+}
+
+impl Backup {
+    pub fn new(store: Arc<BackupStore>, client: Arc<AdminClient>, options: CreateOptions) -> Backup {
+        assert!(!options.checkpoint_interval.is_zero(), "a pass has time between its checkpoints");
+        Backup { store, client, options, checked_pages: CheckedPages::new() }
+    }
+
+    /// Adds a point. The caller fails the run if one of its gaps is a loss. It may be called again after any result, or after it was
+    /// cancelled.
+    pub fn add_point<'a>(
+        &'a mut self,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Arc<Manifest>, BackupError>> {
+        // A boxed future is compiled in this crate, and not at the optimisation level of its caller.
+        Box::pin(self.run_until_written(progress))
+    }
+
+    async fn run_until_written(&mut self, progress: &Progress) -> Result<Arc<Manifest>, BackupError> {
+        let (selection, mut runs) = (TopicSelection::new(&self.options.selection)?, 1);
+        let Written { manifest, missing_topic } = loop {
+            match self.run(&selection, progress).await {
+                Err(error @ (BackupError::Missing { .. } | BackupError::Corrupt { .. }))
+                    if runs < RUNS_MAX =>
+                {
+                    tracing::warn!("Starting the backup run again: {error}");
+                    self.checked_pages.clear();
+                    runs += 1;
+                }
+                result => break result?,
+            }
+        };
+        self.options.full = false;
+        let Some(why) = missing_topic else { return Ok(Arc::new(manifest)) };
+        let losses = manifest.gaps.iter().filter(|it| it.is_loss).count();
+        let losses = if losses > 0 { ", and has gaps that `ottla backup list` shows" } else { "" };
+        Err(BackupError::Rejected(format!(
+            "{why}. The point of {} was written without it{losses}",
+            manifest.id
+        )))
+    }
+
+    async fn run(&mut self, selection: &TopicSelection, progress: &Progress) -> Result<Written, BackupError> {
+        progress.begin("Reading the last point", 0);
+        let series = series_of(&selection.filter);
+        let parent = Parent::find(&self.store, series, self.options.full, &mut self.checked_pages).await?;
+        Box::pin(Run::new(&self.store, &self.client, &self.options, selection, progress, parent).run()).await
+    }
+}

@@ -1,0 +1,295 @@
+//! One run: takes cuts and copies up to them until a pass has read exactly what its cut has, then writes the point.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::CreateOptions;
+use super::cut::Cut;
+use super::pacing::Pacing;
+use super::parent::{self, Anchor, Parent};
+use super::pass::{CopyState, Pass};
+use super::requests::is_transient;
+use super::selection::TopicSelection;
+use super::stream::Stream;
+use super::transactions::Markers;
+use super::uploads::Uploads;
+use crate::admin::AdminClient;
+use crate::backup::format::{Manifest, PointId, RunId};
+use crate::backup::{BackupError, BackupStore, Progress, series_of};
+use crate::telemetry::text::{counted, escaped};
+use crate::types::{Ms, Rng, TopicPartition, WriteBug};
+
+/// After this many passes that retention or compaction has overtaken, the point is written with its gaps.
+const INEXACT_PASSES_MAX: u32 = 5;
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+pub(super) struct Run<'a> {
+    store: &'a BackupStore,
+    client: &'a AdminClient,
+    options: &'a CreateOptions,
+    selection: &'a TopicSelection,
+    progress: &'a Progress,
+    id: RunId,
+    rng: Rng,
+    cluster_id: Option<String>,
+    known_groups: Vec<String>,
+    is_new_series: bool,
+    anchor: Option<Anchor>,
+    /// The time of the newest manifest of the series.
+    last_time: Ms,
+    /// When the last checkpoint was due, and the bytes that the run had added when it last wrote one.
+    checkpoint: (Instant, u64),
+    copy: CopyState,
+    inexact_passes: u32,
+}
+
+/// A point that has been written.
+pub(super) struct Written {
+    pub(super) manifest: Manifest,
+    /// Why the run fails nevertheless.
+    pub(super) missing_topic: Option<String>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(
+        store: &'a Arc<BackupStore>,
+        client: &'a AdminClient,
+        options: &'a CreateOptions,
+        selection: &'a TopicSelection,
+        progress: &'a Progress,
+        parent: Parent,
+    ) -> Run<'a> {
+        let mut rng = store.env().seeds.rng();
+        let id = RunId { began: client.now(), random: rng.below(1 << 53) };
+        let anchor = parent.manifest.as_ref().filter(|_| parent.has_usable_index).map(Anchor::of);
+        let (mut streams, mut pages, mut known_groups) = (Vec::new(), Vec::new(), Vec::new());
+        if let Some(manifest) = parent.manifest {
+            for topic in manifest.topics {
+                for (point, index) in topic.partitions.into_iter().zip(0..) {
+                    let name = TopicPartition::new(topic.name.as_str(), index);
+                    streams.push(Stream::resume(
+                        name,
+                        topic.id,
+                        point,
+                        !parent.has_usable_index,
+                        rng.split(),
+                    ));
+                }
+            }
+            pages.extend(manifest.pages.into_iter().filter(|_| parent.has_usable_index));
+            known_groups.extend(manifest.groups.into_keys());
+        }
+        let (uploads, pacing) =
+            (Uploads::new(store, id, pages, options.object_bytes), Pacing::new(options.throttle));
+        Run {
+            store,
+            client,
+            options,
+            selection,
+            progress,
+            id,
+            rng,
+            cluster_id: parent.cluster_id,
+            known_groups,
+            is_new_series: parent.last_time.is_none(),
+            anchor,
+            last_time: parent.last_time.unwrap_or(0),
+            checkpoint: (Instant::now(), 0),
+            copy: CopyState { streams, uploads, pacing, warnings: parent.warnings },
+            inexact_passes: 0,
+        }
+    }
+
+    pub(super) async fn run(mut self) -> Result<Written, BackupError> {
+        let (mut last_cut, mut patience) = (None, Patience::new(self.options.patience));
+        loop {
+            let error = match self.attempt(&mut last_cut, &mut patience).await {
+                Ok(Some(written)) => return Ok(written),
+                Ok(None) => continue,
+                Err(error @ (BackupError::Store(_) | BackupError::Missing { .. })) => return Err(error),
+                Err(error) if self.copy.uploads.has_failed => return Err(error),
+                Err(error) => error,
+            };
+            if is_transient(&error) && patience.pause().await {
+                tracing::debug!("Repeating the cut of the backup: {error}");
+                continue;
+            }
+            // The next run need not fetch these records again, and may come too late for them.
+            if let Some(cut) = &last_cut
+                && let Err(failure) = self.write_checkpoint(cut).await
+            {
+                tracing::warn!("Cannot write a checkpoint of the failed backup run: {failure}");
+            }
+            let seconds = self.options.patience.as_secs();
+            let gave_up =
+                |it| BackupError::Unavailable(format!("No point could be taken within {seconds} s: {it}"));
+            return Err(if is_transient(&error) { gave_up(error) } else { error });
+        }
+    }
+
+    /// Takes a cut and copies up to it. Returns `None` if that has to be repeated. `last_cut` is the cut that the streams belong to.
+    async fn attempt(
+        &mut self,
+        last_cut: &mut Option<Cut>,
+        patience: &mut Patience,
+    ) -> Result<Option<Written>, BackupError> {
+        // A new pass may put a stream into objects of another class.
+        self.copy.uploads.flush().await?;
+        self.progress.begin("Reading offsets", 0);
+        let cut = Box::pin(Cut::take(self.client, self.selection, &self.known_groups)).await?;
+        let missing_topic = self.check(&cut)?;
+        let cut = &*last_cut.insert(cut);
+        self.aim_at(cut);
+        patience.note_backlog(self.copy.streams.iter().fold(0, |sum, it| sum.saturating_add(it.backlog())));
+        let mut pass = Pass::new(self.client, cut, &self.copy.streams, self.progress);
+        while !pass.advance(&mut self.copy, self.checkpoint.0 + self.options.checkpoint_interval).await? {
+            self.write_checkpoint(cut).await?;
+        }
+        let Pass { markers, has_fetched, .. } = pass;
+        if has_fetched {
+            Box::pin(cut.confirm_topics(self.client, self.selection)).await?;
+        }
+        if markers.is_incomplete || !self.copy.streams.iter().all(Stream::is_exact) {
+            self.inexact_passes += 1;
+            if self.inexact_passes < INEXACT_PASSES_MAX {
+                return Ok(None);
+            }
+        }
+        self.progress.begin("Writing the manifest", 0);
+        Ok(Some(Written { manifest: self.write(cut, Some(&markers)).await?, missing_topic }))
+    }
+
+    /// Rejects a cut that is not what the operator means. A series goes on without a named topic, so that the others stay protected.
+    fn check(&mut self, cut: &Cut) -> Result<Option<String>, BackupError> {
+        let owner = self.cluster_id.get_or_insert_with(|| cut.layout.cluster_id.clone());
+        if *owner != cut.layout.cluster_id {
+            return Err(BackupError::Rejected(format!(
+                "{} is a backup of cluster {}, and this is cluster {}. Use another URL for it",
+                self.store.url(),
+                escaped(owner),
+                escaped(&cut.layout.cluster_id)
+            )));
+        }
+        let missing =
+            self.selection.find_missing(&Vec::from_iter(cut.layout.topics.keys().map(String::as_str)));
+        if !cut.topics.iter().any(|it| self.selection.selects(&it.point.name)) {
+            let why = "No topic matches the selection, or the user may not describe those that do";
+            return Err(BackupError::Rejected(missing.unwrap_or_else(|| why.to_owned())));
+        }
+        match missing {
+            Some(why) if self.is_new_series => Err(BackupError::Rejected(why)),
+            other => Ok(other),
+        }
+    }
+
+    /// Gives each partition of the cut its stream. A recreated topic gets new ones.
+    fn aim_at(&mut self, cut: &Cut) {
+        let mut known = BTreeMap::new();
+        known.extend(self.copy.streams.drain(..).map(|it| (it.name.clone(), it)));
+        for partition in &cut.partitions {
+            let (name, id) = (&partition.led.name, cut.topics[partition.topic].point.id);
+            let is_same = |it: &Stream| it.topic_id == id || WriteBug::BackupIgnoresTopicId.is_planted();
+            let new = || Stream::new(name.clone(), id, partition.bounds.start, self.rng.split());
+            let mut stream = known.remove(name).filter(is_same).unwrap_or_else(new);
+            stream.begin_pass(partition.bounds, self.options.recopy_bytes_min);
+            self.copy.streams.push(stream);
+        }
+    }
+
+    async fn write_checkpoint(&mut self, cut: &Cut) -> Result<(), BackupError> {
+        if self.copy.uploads.added_bytes > self.checkpoint.1 {
+            self.write(cut, None).await?;
+        }
+        self.checkpoint = (Instant::now(), self.copy.uploads.added_bytes);
+        Ok(())
+    }
+
+    /// Writes the point of a complete pass with these `markers`, or else a checkpoint.
+    async fn write(&mut self, cut: &Cut, markers: Option<&Markers>) -> Result<Manifest, BackupError> {
+        let mut manifest = self.manifest(cut, markers);
+        manifest.pages = self.copy.uploads.pages(&manifest.topics).await?;
+        parent::publish(self.store, &manifest, self.anchor.as_ref()).await?;
+        (self.anchor, self.last_time) = (Some(Anchor::of(&manifest)), manifest.id.time);
+        Ok(manifest)
+    }
+
+    fn manifest(&self, cut: &Cut, markers: Option<&Markers>) -> Manifest {
+        let streams = &self.copy.streams;
+        let mut topics = Vec::from_iter(cut.topics.iter().map(|it| it.point.clone()));
+        for (partition, stream) in cut.partitions.iter().zip(streams) {
+            topics[partition.topic]
+                .partitions
+                .push(markers.map_or_else(|| stream.checkpoint(), |it| stream.publish(it)));
+        }
+        let mut warnings = [&self.copy.warnings[..], &cut.warnings].concat();
+        if let Some(first) = streams.iter().find(|it| it.has_diverged) {
+            warnings.push(format!(
+                "The cluster has lost or replaced records that were backed up, in {}, such as {}. Earlier points still have them.",
+                counted(streams.iter().filter(|it| it.has_diverged).count(), "partition"),
+                first.name
+            ));
+        }
+        if markers.is_some_and(|it| it.is_incomplete) {
+            warnings.push(
+                "Transactions that ended during the cut may be partly visible: there are too many producers."
+                    .to_owned(),
+            );
+        }
+        // A checkpoint must sort before the point of its run, whose cut may be older than the checkpoint.
+        let time =
+            if markers.is_some() { cut.time } else { self.id.began }.max(self.last_time.saturating_add(1));
+        Manifest {
+            id: PointId {
+                time,
+                series: series_of(&self.selection.filter),
+                run: self.id,
+                is_partial: markers.is_none(),
+            },
+            began: cut.began,
+            cluster_id: cut.layout.cluster_id.clone(),
+            selection: self.selection.filter.clone(),
+            topics,
+            groups: cut.groups.clone(),
+            acls: cut.acls.clone(),
+            quotas: cut.quotas.clone(),
+            pages: Vec::new(),
+            added_bytes: self.copy.uploads.added_bytes,
+            gaps: streams.iter().filter(|_| markers.is_some()).flat_map(Stream::gaps).collect(),
+            warnings,
+        }
+    }
+}
+
+/// Bounds the time for which a run repeats failed attempts. A long copy that gains on the producers gets that time again.
+struct Patience {
+    limit: Duration,
+    failing_since: Option<Instant>,
+    backoff: Duration,
+    lowest_backlog: u64,
+}
+
+impl Patience {
+    fn new(limit: Duration) -> Patience {
+        Patience { limit, failing_since: None, backoff: BACKOFF_MIN, lowest_backlog: u64::MAX }
+    }
+
+    fn note_backlog(&mut self, backlog: u64) {
+        if backlog < self.lowest_backlog {
+            *self = Patience { lowest_backlog: backlog, ..Patience::new(self.limit) };
+        }
+    }
+
+    /// Sleeps until the next attempt. Returns false if the time is up.
+    async fn pause(&mut self) -> bool {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.limit {
+            return false;
+        }
+        sleep(self.backoff).await;
+        self.backoff = BACKOFF_MAX.min(2 * self.backoff);
+        true
+    }
+}

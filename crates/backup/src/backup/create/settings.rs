@@ -1,0 +1,188 @@
+//! Reads the settings of topics, and the ACLs and quotas of the cluster.
+
+use std::collections::BTreeMap;
+
+use super::layout::Layout;
+use super::requests::{call, in_time, kafka_error};
+use super::selection::TopicSelection;
+use super::stream::Policy;
+use crate::admin::configs::{self, ConfigEntry, ConfigKind};
+use crate::admin::items::has_code;
+use crate::admin::{AdminClient, AdminError, KafkaError, Target, quotas};
+use crate::backup::format::{Quota, TopicPoint};
+use crate::backup::{BackupError, schemas};
+use crate::schema::api::metadata_request::MetadataRequestTopic;
+use crate::schema::api::{DescribeAclsRequest, MetadataRequest};
+use crate::schema::mirror::SourceAcl;
+use crate::schema::restore::RESTORE_IN_PROGRESS;
+use crate::schema::text;
+use crate::types::ErrorCode;
+
+/// These decide which records a topic keeps and accepts, so a point also has their inherited values.
+const INHERITED_KEYS: [&str; 12] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+const TOPICS_PER_REQUEST: usize = 200;
+/// The bit of the operation Read in a set of authorized operations.
+const MAY_READ: i32 = 1 << 3;
+
+pub(super) struct Topic {
+    /// Without partitions.
+    pub(super) point: TopicPoint,
+    pub(super) policy: Policy,
+    /// Equal for topics whose records expire alike. It is no topic name.
+    pub(super) retention_class: String,
+}
+
+/// The topics of `layout` that belong in a point, ordered by name.
+pub(super) async fn topics(
+    client: &AdminClient,
+    layout: &Layout,
+    selection: &TopicSelection,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Topic>, BackupError> {
+    let (names, mut topics) = (Vec::from_iter(layout.topics.keys().cloned()), Vec::new());
+    for names in names.chunks(TOPICS_PER_REQUEST) {
+        let described = in_time(Target::Any, configs::describe(client, ConfigKind::Topic, names)).await?;
+        for (name, entries) in names.iter().zip(described) {
+            let is_denied = matches!(&entries, Err(it) if it.code == ErrorCode::TopicAuthorizationFailed);
+            if !selection.selects(name) && (is_denied || !may_read_schemas(client).await?) {
+                warnings.push(format!(
+                    "The point has no schemas: the user needs Read and DescribeConfigs on {name}."
+                ));
+                continue;
+            }
+            let failed =
+                |it: KafkaError| kafka_error(it.code, format!("DescribeConfigs failed for topic {name}"));
+            let entries = entries.map_err(failed)?;
+            if configs::value(&entries, RESTORE_IN_PROGRESS) == Some("true") {
+                warnings.push(format!("The point leaves out topic {name}, which is being restored."));
+            } else {
+                topics.push(topic(name, layout, &entries)?);
+            }
+        }
+    }
+    Ok(topics)
+}
+
+async fn may_read_schemas(client: &AdminClient) -> Result<bool, AdminError> {
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(text(schemas::TOPIC).into()))]))
+        .with_allow_auto_topic_creation(false)
+        .with_include_topic_authorized_operations(true);
+    let topics = call(client, Target::Any, 9..=12, &request).await?.topics;
+    Ok(topics
+        .iter()
+        .all(|it| it.topic_authorized_operations < 0 || it.topic_authorized_operations & MAY_READ != 0))
+}
+
+fn topic(name: &str, layout: &Layout, entries: &[ConfigEntry]) -> Result<Topic, BackupError> {
+    let missing = |key| BackupError::Rejected(format!("The cluster reports no valid {key} for topic {name}"));
+    let number =
+        |key| configs::value(entries, key).and_then(|it| it.parse::<i64>().ok()).ok_or_else(|| missing(key));
+    let cleanup = configs::value(entries, "cleanup.policy").ok_or_else(|| missing("cleanup.policy"))?;
+    let limits = [number("retention.ms")?, number("retention.bytes")?];
+    let policy = Policy {
+        is_compacted: cleanup.contains("compact"),
+        is_tiered: configs::value(entries, "remote.storage.enable") == Some("true"),
+        expires: cleanup.contains("delete") && limits.iter().any(|it| (0..i64::MAX).contains(it)),
+        delete_retention_ms: number("delete.retention.ms")?,
+    };
+    let (mut configs, mut inherited_configs) = (BTreeMap::new(), BTreeMap::new());
+    for entry in entries {
+        let Some(value) = entry.value.clone() else { continue };
+        if entry.is_override {
+            configs.insert(entry.key.clone(), value);
+        } else if INHERITED_KEYS.contains(&entry.key.as_str()) {
+            inherited_configs.insert(entry.key.clone(), value);
+        }
+    }
+    let (id, replication_factor) = (layout.topics[name].id, layout.topics[name].replication_factor);
+    Ok(Topic {
+        point: TopicPoint {
+            name: name.to_owned(),
+            id,
+            replication_factor,
+            configs,
+            inherited_configs,
+            partitions: Vec::new(),
+        },
+        policy,
+        retention_class: format!("{cleanup} {limits:?}"),
+    })
+}
+
+/// `None` if the user may not describe them.
+pub(super) async fn acls(
+    client: &AdminClient,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Vec<SourceAcl>>, AdminError> {
+    const ANY: i8 = 1;
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let response = call(client, Target::Any, 1..=3, &request).await?;
+    match ErrorCode::from_answer(response.error_code) {
+        ErrorCode::SecurityDisabled => return Ok(Some(Vec::new())),
+        ErrorCode::ClusterAuthorizationFailed => {
+            let warning = "The point has no ACLs, and only the groups that the user may describe: the user needs \
+                           Describe on the cluster.";
+            warnings.push(warning.to_owned());
+            return Ok(None);
+        }
+        _ => KafkaError::check(response.error_code, Some("DescribeAcls failed"))?,
+    }
+    let mut acls = Vec::new();
+    for resource in &response.resources {
+        acls.extend(resource.acls.iter().map(|it| SourceAcl {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.to_string(),
+            pattern_type: resource.pattern_type,
+            principal: it.principal.to_string(),
+            host: it.host.to_string(),
+            operation: it.operation,
+            permission_type: it.permission_type,
+        }));
+    }
+    acls.sort();
+    Ok(Some(acls))
+}
+
+/// `None` if the user may not describe them.
+pub(super) async fn quotas(
+    client: &AdminClient,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Vec<Quota>>, AdminError> {
+    let listed = in_time(Target::Any, quotas::list(client, &BTreeMap::new(), &[], false)).await;
+    if has_code(&listed, ErrorCode::ClusterAuthorizationFailed) {
+        warnings.push("The point has no quotas: the user needs DescribeConfigs on the cluster.".to_owned());
+        return Ok(None);
+    }
+    if has_code(&listed, ErrorCode::UnsupportedVersion) {
+        warnings
+            .push("The point has no quotas: the cluster does not support DescribeClientQuotas.".to_owned());
+        return Ok(None);
+    }
+    let quotas = listed?.into_iter().map(|(entity, mut values)| {
+        // JSON has no infinity, and such a quota limits nothing.
+        values.retain(|_, it| it.is_finite());
+        Quota { entity, values }
+    });
+    Ok(Some(quotas.collect()))
+}
