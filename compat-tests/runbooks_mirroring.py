@@ -85,6 +85,7 @@ def test_mirror_failed(book: Runbook, new_broker: Callable[[str], Broker]) -> No
     source.run(f"topics delete-records {TOPIC} --before-offset 1 --yes")
     target.until_bounds(TOPIC, 1, 2)
 
+    target.run("mirror alter standby --keep-deleted")
     target.run("mirror pause standby")
     source.write(TOPIC, "missed")
     source.run(f"topics delete-records {TOPIC} --all --yes")
@@ -92,6 +93,9 @@ def test_mirror_failed(book: Runbook, new_broker: Callable[[str], Broker]) -> No
     target.run("mirror resume standby")
     until_failed("RECORDS_MISSED", "restored")
     book.run("--accept-gap", append="--yes")
+    target.until_bounds(TOPIC, 1, 4)
+    assert "has skipped 1 offset" in target.run("mirror describe standby")
+    target.run("mirror alter standby --keep-deleted=false")
     target.until_copy_of(source, TOPIC)
     assert "matches its source" in book.run("verify")
 

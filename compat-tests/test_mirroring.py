@@ -273,7 +273,7 @@ def test_missed_records_and_a_recreated_topic_are_reported(source, target, mirro
     """apache/kafka#23117"""
     recreated = f"{name}-recreated"
     source.run(f"topics create {recreated}")
-    mirror()
+    mirror("--keep-deleted")
     for topic in (name, recreated):
         source.write(topic, "copied")
         target.until_bounds(topic, 0, 1)

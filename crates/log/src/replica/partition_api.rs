@@ -261,6 +261,16 @@ impl Partition {
     }
 
     #[doc(hidden)]
+    pub fn abort_before_gap(
+        self: &Arc<Self>,
+        leader_epoch: LeaderEpoch,
+        offset: Offset,
+        now: Ms,
+    ) -> Result<(), MirrorLogError> {
+        MirrorLog::new(self).abort_before_gap(leader_epoch, offset, now)
+    }
+
+    #[doc(hidden)]
     pub fn start_mirror_at(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,

@@ -135,7 +135,7 @@ fn records_are_missed_after_the_retention_has_emptied_the_copy() {
         let target = Cluster::start(&net, "target", 1, quick).await;
         source.create("a", &[("retention.ms", "-1")]).await;
         source.write_keyed("a", 1_000);
-        target.mirror(&source, MirrorOptions::default()).await;
+        target.mirror(&source, MirrorOptions { keep_deleted: true, ..MirrorOptions::default() }).await;
         until("the record is copied", &|| target.bounds("a") == Some((0, 1))).await;
         target.act(TopicAction::Pause).await;
         source.write_keyed("a", 1_000);
@@ -143,6 +143,7 @@ fn records_are_missed_after_the_retention_has_emptied_the_copy() {
             cluster.configure("a", "retention.ms", Some("1")).await;
             until("the log is empty", &|| cluster.bounds("a") == Some((end, end))).await;
         }
+        target.configure("a", "retention.ms", Some("-1")).await;
         target.act(TopicAction::Resume { accept_gap: false }).await;
         until("the topic fails", &|| target.cause("a") == Some(FailureCause::RecordsMissed)).await;
     });
@@ -211,7 +212,7 @@ fn records_are_missed_after_an_emptied_copy_has_moved() {
         let target = Cluster::start(&net, "target", 2, quick).await;
         source.create("a", &[("retention.ms", "-1")]).await;
         source.write_keyed("a", 1_000);
-        target.mirror(&source, MirrorOptions::default()).await;
+        target.mirror(&source, MirrorOptions { keep_deleted: true, ..MirrorOptions::default() }).await;
         let leader = || target.nodes[0].image().topics().partition("a", 0).unwrap().leader;
         let node = || &target.nodes[leader() as usize - 1];
         let copy = || {
@@ -219,7 +220,9 @@ fn records_are_missed_after_an_emptied_copy_has_moved() {
         };
         until("the record is copied", &|| copy() == Some((0, 1))).await;
         source.configure("a", "retention.ms", Some("1")).await;
+        target.configure("a", "retention.ms", Some("1")).await;
         until("both logs are empty", &|| [copy(), source.bounds("a")] == [Some((1, 1)); 2]).await;
+        target.configure("a", "retention.ms", Some("-1")).await;
         let (other, partition) = (3 - leader(), crate::types::TopicPartition::new("a", 0));
         crate::admin::reassignment::alter(&target.admin, &[(&partition, Some(&[other][..]))]).await.unwrap();
         until("the copy has moved", &|| leader() == other).await;

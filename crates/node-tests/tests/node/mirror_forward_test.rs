@@ -151,6 +151,7 @@ impl Rig {
             replication_factor: 1,
             leader_epoch: 0,
             configs: BTreeMap::new(),
+            ends: Vec::new(),
         };
         alter(&mut admin, MirrorChange::Broker(BrokerChange::AddTopics(vec![topic]))).await;
         let broker = &machine.node().unwrap().broker;

@@ -564,7 +564,7 @@ fn a_failback_reads_the_old_records_of_a_diverged_tiered_partition_back() {
 #[test]
 fn an_accepted_gap_does_not_cover_a_later_one() {
     with_clusters(1, async |net, source, target| {
-        target.mirror(source, MirrorOptions::default()).await;
+        target.mirror(source, MirrorOptions { keep_deleted: true, ..MirrorOptions::default() }).await;
         target.act(TopicAction::Pause).await;
         target.act(TopicAction::Resume { accept_gap: true }).await;
         source.put("a", "copied", Some(b"copied"));
@@ -643,3 +643,6 @@ fn a_failback_stops_for_a_grant_that_the_other_cluster_has_revoked() {
         assert!(fail_back(net, source, target, None).await[0].result.is_ok());
     });
 }
+
+#[path = "mirror_deletion_test.rs"]
+mod deletion;

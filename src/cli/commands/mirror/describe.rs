@@ -2,7 +2,7 @@
 
 use super::json;
 use super::settings::TopicsArg;
-use crate::admin::mirrors::{self, Lag, MirrorView, Overview};
+use crate::admin::mirrors::{self, Lag, MirrorView, Overview, TopicView};
 use crate::admin::text::{bytes, duration};
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::commands::Context;
@@ -162,6 +162,7 @@ fn print_mirror(out: &Output, view: &MirrorView, has_partitions: bool) {
     notes.extend(
         view.not_copied()
             .into_iter()
+            .chain(view.topics.iter().flat_map(TopicView::notes))
             .chain(view.sync.iter().flat_map(warnings))
             .map(|it| format!("Warning: {it}")),
     );

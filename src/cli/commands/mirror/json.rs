@@ -1,6 +1,6 @@
 //! The `--json` output of `ottla mirror`. A field may be added, but not renamed, removed or given another type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use serde_json::Value;
@@ -117,6 +117,7 @@ struct Topic<'a> {
     errors: Vec<String>,
     written_after_promotion: Option<i64>,
     promotion_blocker: Option<&'a String>,
+    local_settings: &'a BTreeSet<String>,
     partitions: Vec<Partition<'a>>,
     #[serde(flatten)]
     lag: Lag,
@@ -128,6 +129,7 @@ struct Partition<'a> {
     start_offset: Option<Offset>,
     end_offset: Option<Offset>,
     source_end_offset: Option<Offset>,
+    skipped_offsets: Option<i64>,
     errors: &'a [String],
     #[serde(flatten)]
     lag: Lag,
@@ -140,6 +142,7 @@ impl<'a> Topic<'a> {
             start_offset: status.as_ref().map(|it| it.log_start),
             end_offset: status.as_ref().map(|it| it.high_watermark),
             source_end_offset: status.as_ref().and_then(|it| it.source_end),
+            skipped_offsets: status.as_ref().map(|it| it.skipped_offsets),
             errors: status.as_ref().map_or(&[], |it| it.error.as_slice()),
             lag: Lag::new(mirrors::Lag::of(&[status])),
         });
@@ -151,6 +154,7 @@ impl<'a> Topic<'a> {
             errors: view.errors(),
             written_after_promotion: sync.and_then(|it| it.written_after_promotion.get(&view.name).copied()),
             promotion_blocker: sync.and_then(|it| it.promotion_blockers.get(&view.name)),
+            local_settings: &view.topic.local_settings,
             partitions: partitions.collect(),
             lag: Lag::new(view.lag()),
         }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::admin::mirrors::TopicView;
-use crate::admin::{AdminClient, AdminError, ClientSettings, source_config, units};
+use crate::admin::{AdminClient, AdminError, ClientSettings, source_config};
 use crate::cli::commands::connection::ConnectionArgs;
+use crate::cli::commands::values::{patterns, rate};
 use crate::cli::commands::{Context, client_properties};
 use crate::schema::mirror::{MirrorOptions, NameFilter, SourceAccess};
 use crate::types::CollectBTree;
@@ -95,18 +96,12 @@ pub(super) struct SettingsArgs {
     /// Bytes per second for the whole mirror, such as 50MB, or none
     #[arg(long, value_name = "RATE", value_parser = rate)]
     throttle: Option<u64>,
-    /// Keep records that the source deletes, until they expire here
+    /// Keep records that the source deletes, until they expire here. `configs set` limits a copy
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_deleted: Option<bool>,
     /// Only check the settings
     #[arg(long)]
     pub(super) dry_run: bool,
-}
-
-/// As in `ottla reassign`, 0 means no throttle.
-pub(super) fn rate(text: &str) -> Result<u64, &'static str> {
-    let bytes = if text == "none" { Some(0) } else { units::parse_bytes(text) };
-    bytes.and_then(|it| it.try_into().ok()).ok_or("use bytes per second, such as 50MB, or none")
 }
 
 impl SettingsArgs {
@@ -127,26 +122,6 @@ impl SettingsArgs {
         options.throttle = self.throttle.or(options.throttle).filter(|rate| *rate > 0);
         Ok(options)
     }
-}
-
-/// Splits at the commas that are no part of a regular expression.
-fn patterns(flags: &[String]) -> Vec<String> {
-    let mut patterns = Vec::new();
-    for flag in flags {
-        let (mut depth, mut is_escaped) = (0_usize, false);
-        let parts = flag.split(|c| {
-            match c {
-                _ if is_escaped => is_escaped = false,
-                '\\' => is_escaped = true,
-                '(' | '[' | '{' => depth += 1,
-                ')' | ']' | '}' => depth = depth.saturating_sub(1),
-                _ => return c == ',' && depth == 0,
-            }
-            false
-        });
-        patterns.extend(parts.map(|it| it.trim().to_owned()));
-    }
-    patterns
 }
 
 #[derive(clap::Args)]
@@ -188,14 +163,5 @@ impl TopicsArg {
             selected.extend(matches);
         }
         Ok((!self.topics.is_empty()).then(|| selected.into_iter().collect()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn commas_inside_a_pattern_do_not_split_it() {
-        let flags = [r"a, b{1,2},c\,d".to_owned(), "[,]".to_owned()];
-        assert_eq!(super::patterns(&flags), ["a", "b{1,2}", r"c\,d", "[,]"]);
     }
 }

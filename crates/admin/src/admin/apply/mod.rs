@@ -22,6 +22,7 @@ pub use change::{Change, Difference};
 pub use export::Export;
 pub use manifest::{Manifest, Secrets};
 pub use plan::{Plan, Planner};
+pub use prune::is_streams_topic;
 pub use sources::{FILE_BYTES_MAX, Sources};
 
 use super::AdminError;

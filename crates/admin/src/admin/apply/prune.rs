@@ -21,7 +21,7 @@ pub(super) fn is_internal(topic: &Topic) -> bool {
 }
 
 /// The six forms that Kafka's application reset tool knows. Four belong to foreign-key joins.
-pub(super) fn is_streams_topic(name: &str) -> bool {
+pub fn is_streams_topic(name: &str) -> bool {
     const ENDS: [&str; 4] =
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
     const NUMBERED: [&str; 2] =

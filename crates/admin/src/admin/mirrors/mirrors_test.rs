@@ -32,6 +32,9 @@ fn mirroring() -> MirroredTopic {
         deadline: None,
         failure: None,
         accepts_gap: false,
+        local_settings: [].into(),
+        initial_ends: Vec::new(),
+        restore: None,
         switch: None,
         offsets: Vec::new(),
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::MirrorView;
 use super::waiting::summary;
+use super::{MirrorView, TopicView};
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::text::duration;
@@ -18,6 +18,32 @@ use crate::types::Ms;
 #[doc(hidden)]
 pub const FIRST_COPY_MS: Ms = 24 * 60 * 60 * 1_000;
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl TopicView {
+    /// How a copy differs from its source without needing an operator: the skipped offsets, and the settings that were set here.
+    pub fn notes(&self) -> Vec<String> {
+        if !self.topic.state.is_copy() {
+            return Vec::new();
+        }
+        let (name, statuses) = (&self.name, || self.partitions.iter().flatten());
+        let gap = statuses().find_map(|it| Some((it.partition, it.last_gap.as_ref()?))).map(|(index, gap)| {
+            let count = statuses().map(|it| it.skipped_offsets.max(0)).fold(0, i64::saturating_add);
+            format!(
+                "{name} has skipped {} that the source deleted before they were copied, such as {} to {} of {name}-{index}",
+                counted(count as usize, "offset"),
+                gap.start,
+                gap.end.saturating_sub(1)
+            )
+        });
+        gap.into_iter().chain(self.local_settings_note()).collect()
+    }
+
+    pub(super) fn local_settings_note(&self) -> Option<String> {
+        let keys = Vec::from_iter(self.topic.local_settings.iter().map(String::as_str)).join(", ");
+        (!keys.is_empty() && self.topic.state.is_copy())
+            .then(|| format!("{} has its own {keys}, which does not follow the source", self.name))
+    }
+}
 
 impl MirrorView {
     /// A line for each thing that the mirror selects and does not copy.
@@ -45,6 +71,7 @@ impl MirrorView {
             return Vec::new();
         }
         let mut lines = [self.not_copied(), self.errors()].concat();
+        lines.extend(self.topics.iter().filter_map(TopicView::local_settings_note));
         let paused = self.topics.iter().filter(|it| it.topic.state == TopicState::Paused);
         lines.extend(
             paused

@@ -3,7 +3,7 @@
 use super::manage::filter_of;
 use super::waiting::summary;
 use super::{Overview, TopicView};
-use crate::schema::mirror::{Mirror, MirrorOptions, MirroredTopic, NameFilter, TopicState};
+use crate::schema::mirror::{CLEANUP_KEYS, Mirror, MirrorOptions, MirroredTopic, NameFilter, TopicState};
 
 /// The topics of a failback, and the mirrors that it starts from.
 pub(super) struct Reversal<'a> {
@@ -125,7 +125,8 @@ fn names_of(topics: &[&TopicView]) -> Vec<String> {
 
 /// The options of a deleted mirror are unknown. `keep_deleted` may stand for the `start_at` of a mirror before an earlier failback.
 pub(super) fn may_lack_old_records(theirs: &Overview, copy: &MirroredTopic) -> bool {
-    original_options(theirs, copy).is_none_or(|it| it.start_at.is_some() || it.keep_deleted)
+    copy.local_settings.iter().any(|key| CLEANUP_KEYS.contains(&key.as_str()))
+        || original_options(theirs, copy).is_none_or(|it| it.start_at.is_some() || it.keep_deleted)
 }
 
 /// The mirror that copied the topic, unless it is deleted.

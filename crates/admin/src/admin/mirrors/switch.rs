@@ -143,6 +143,7 @@ pub async fn promote(
                 .collect();
         }
         warnings = [view.not_copied(), verdict.warnings].concat();
+        warnings.extend(view.topics.iter().filter_map(TopicView::local_settings_note));
         if reasons.is_empty() {
             match drain(client, request, &view).await {
                 Ok(None) => break,

@@ -1,10 +1,12 @@
 //! The right to copy one partition from one source leader. It applies the cursor's steps to the local log.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use super::connection::{SourcePartition, Wanted};
+use super::connection::{SourceCleanup, SourcePartition, Wanted};
 use super::cursor::{Cursor, FetchPosition, Fetched, Step};
+use super::deleted_gap::DeletedGap;
 use super::led_partition::{LedPartition, LedState, Route};
 use super::limits::CommitWindow;
 use super::mirror_copy::MirrorCopy;
@@ -21,6 +23,8 @@ const PATIENCE_MS: Ms = 2_000;
 const STALE_LEADER_PATIENCE_MS: Ms = 30_000;
 /// How long the source's own `delete.retention.ms` applies after a lookup. The local topic's settings have followed by then.
 const SOURCE_RETENTION_VALID_MS: Ms = 60_000;
+const NARROW_GAP: &str = ", and the gap has fewer offsets than the copy has open transactions to abort. This cluster may have the only \
+    copy of the older records: fail the topic over to keep them, or delete it to copy it again";
 
 /// What must be read from the source before the next fetch.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,8 +79,10 @@ pub(super) struct Assignment {
     /// Connections up to this number were open when the last batch was compared, so they lead to the same process.
     trusted_connections: u64,
     followed_start: Offset,
-    /// The time of [`Lookup::Cleanup`], and the source's `delete.retention.ms` if it compacts the topic.
-    source_retention: Option<(Ms, Option<Ms>)>,
+    /// The cursor has skipped deleted records from this offset on. The next batch decides whether the log follows.
+    missed_from: Option<Offset>,
+    /// The time and the result of [`Lookup::Cleanup`].
+    source_retention: Option<(Ms, SourceCleanup)>,
     window: CommitWindow,
     /// Lets the source broker count its assignments.
     _membership: Arc<()>,
@@ -115,6 +121,7 @@ impl Assignment {
             fetches_alone: false,
             trusted_connections: 0,
             followed_start: 0,
+            missed_from: None,
             source_retention: None,
             window: CommitWindow::default(),
             _membership: membership,
@@ -151,8 +158,9 @@ impl Assignment {
         (self.source.clone(), self.cursor.position())
     }
 
+    /// True if the source may compact the topic.
     pub(super) fn is_compacted(&self) -> bool {
-        self.led.partition.settings().log.cleanup.compact
+        self.led.partition.settings().log.cleanup.compact || self.led.lock().has_own_compaction()
     }
 
     /// True if the operator has accepted a gap at the copy's end.
@@ -203,20 +211,70 @@ impl Assignment {
         if self.led.lock().has_continued {
             self.cursor.mark_used();
         }
-        let is_accepted = self.is_gap_accepted();
-        // If the gap hides an abort marker, the producer's next commit would expose the aborted records.
-        let may_hide_marker = is_accepted && self.led.partition.mirror_position()?.has_open_transaction;
-        self.cursor.on_source_start(offset, is_accepted && !may_hide_marker).map_err(|mut failure| {
-            if may_hide_marker && failure.cause == FailureCause::RecordsMissed {
-                failure.message += ", perhaps with the marker of an open transaction. This cluster may have the only copy of the \
-                    older records: fail the topic over to keep them, or delete it to copy it again";
-            }
-            Interruption::Suspect(failure)
-        })
+        let missed_from = self.cursor.on_source_start(offset).map_err(Interruption::Suspect)?;
+        self.missed_from = self.missed_from.or(missed_from);
+        if missed_from.is_some() && self.mirror.settings.options.keep_deleted {
+            self.lookup = Some(Lookup::Cleanup);
+        }
+        Ok(())
     }
 
-    pub(super) fn on_source_retention(&mut self, retention_ms: Option<Ms>) {
-        (self.lookup, self.source_retention) = (None, Some((self.mirror.copier.now(), retention_ms)));
+    pub(super) fn on_source_retention(&mut self, cleanup: SourceCleanup) {
+        (self.lookup, self.source_retention) = (None, Some((self.mirror.copier.now(), cleanup)));
+    }
+
+    /// Moves the log past `offsets`, which the source has deleted, unless the copy should have kept them. `following` has the next
+    /// batches. Returns true if the older records are deleted too.
+    fn skip_gap(
+        &self,
+        offsets: Range<Offset>,
+        following: &[u8],
+        source_end: Offset,
+    ) -> Result<bool, Interruption> {
+        let (partition, now) = (&self.led.partition, self.mirror.copier.now());
+        let (settings, state) = (partition.settings(), self.led.lock());
+        let limit = |value: i64| (settings.log.cleanup.delete && value >= 0).then_some(value);
+        let gap = DeletedGap {
+            topic: partition.topic(),
+            offsets: offsets.clone(),
+            now,
+            keeps_deleted: self.mirror.settings.options.keep_deleted,
+            initial_end: state.topic.initial_ends.get(partition.index() as usize).copied().unwrap_or(0),
+            retention_ms: limit(settings.log.retention_ms),
+            retention_bytes: limit(settings.log.retention_bytes),
+            source_retention_ms: self.source_retention.and_then(|it| it.1.retention_ms),
+            written_after: state.progress.written_after(now),
+            following,
+            source_end,
+        };
+        let (is_accepted, count) = (offsets.start < state.accepted_below(), offsets.end - offsets.start);
+        drop(state);
+        let (reason, deletes_older) = match gap.reason_to_skip() {
+            // The gap may hide the tombstones of older records.
+            Some(reason) => (reason, !gap.keeps_deleted || settings.log.cleanup.compact),
+            None if !is_accepted => return Err(Interruption::Suspect(gap.failure(""))),
+            None if partition.mirror_open_transactions().len() as i64 > count => {
+                return Err(Interruption::Suspect(gap.failure(NARROW_GAP)));
+            }
+            None => ("the operator has accepted the gap", false),
+        };
+        let time = self.mirror.copier.context.env.clock.now();
+        partition.abort_before_gap(self.leader_epoch, offsets.end, time)?;
+        partition.start_mirror_at(self.leader_epoch, offsets.end, source_end, time)?;
+        if deletes_older {
+            partition.follow_source_start(self.leader_epoch, offsets.end)?;
+        }
+        tracing::warn!(
+            "Mirror {} skips offsets {} to {} of {}, which the source deleted before they were copied: {reason}",
+            self.mirror.settings.name,
+            offsets.start,
+            offsets.end - 1,
+            partition.name()
+        );
+        let mut state = self.led.lock();
+        (state.skipped_offsets, state.last_gap) =
+            (state.skipped_offsets.saturating_add(count), Some(offsets));
+        Ok(deletes_older)
     }
 
     /// True if the response must be fetched again after [`Lookup::Cleanup`].
@@ -228,11 +286,13 @@ impl Assignment {
     }
 
     /// The lowest `delete.retention.ms` that may have applied to the missing records, or `None` if the topic is not compacted.
-    fn delete_retention_ms(&self, overdue_ms: Option<Ms>, now: Ms) -> Option<Ms> {
-        let settings = self.led.partition.settings();
-        let local = settings.log.cleanup.compact.then_some(settings.log.compaction.delete_retention_ms);
-        let source = self.source_retention.filter(|(at, _)| now - at < SOURCE_RETENTION_VALID_MS);
-        [local, source.and_then(|(_, ms)| ms), overdue_ms].into_iter().flatten().min()
+    fn delete_retention_ms(&self, state: &LedState, now: Ms) -> Option<Ms> {
+        let (settings, is_own) = (self.led.partition.settings(), state.has_own_compaction());
+        let local =
+            (settings.log.cleanup.compact && !is_own).then_some(settings.log.compaction.delete_retention_ms);
+        let source = self.source_retention.filter(|(at, _)| is_own || now - at < SOURCE_RETENTION_VALID_MS);
+        let source = source.and_then(|(_, it)| it.delete_retention_ms);
+        [local, source, state.overdue_retention_ms].into_iter().flatten().min()
     }
 
     /// Handles the response to a fetch of [`Assignment::wanted`], which is known to come from the pinned source topic.
@@ -249,7 +309,7 @@ impl Assignment {
             return Ok(());
         }
         let has_pending_skip = self.cursor.next_offset() > self.cursor.log_end();
-        let (log_end, was_empty) = (self.cursor.next_offset(), self.cursor.is_empty());
+        let (log_end, mut was_empty) = (self.cursor.next_offset(), self.cursor.is_empty());
         let stored = match self.cursor.on_fetched(fetched, now) {
             Step::Store { skip_to, records } => Some((skip_to, records)),
             Step::Unverified => None,
@@ -260,6 +320,12 @@ impl Assignment {
             Step::Retry(error) => return Err(error.into()),
             Step::Suspect(failure) => return Err(Interruption::Suspect(failure)),
         };
+        // The first batch may begin below the source's log start offset, and so narrow the gap or close it.
+        if let Some((skip_to, records)) = stored.as_ref().filter(|it| it.0.is_some() || !it.1.is_empty())
+            && let Some((from, to)) = self.missed_from.take().zip(*skip_to).filter(|(from, to)| from < to)
+        {
+            was_empty |= self.skip_gap(from..to, records, fetched.high_watermark)?;
+        }
 
         let mut state = self.state().ok_or_else(revoked)?;
         let is_forwarding = state.is_forwarding();
@@ -273,7 +339,7 @@ impl Assignment {
         }
         let gaps = GapCheck {
             now,
-            delete_retention_ms: self.delete_retention_ms(state.overdue_retention_ms, now).unwrap_or(Ms::MAX),
+            delete_retention_ms: self.delete_retention_ms(&state, now).unwrap_or(Ms::MAX),
             began_at: state.began_at(),
             is_first_copy: state.is_first_copy(),
             written_after: state.progress.written_after(now),

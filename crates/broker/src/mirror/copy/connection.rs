@@ -79,6 +79,13 @@ pub(super) struct FetchResult {
     pub(super) is_complete: bool,
 }
 
+/// The limits of a source topic. Each is `None` if it is unlimited, or if `cleanup.policy` does not use it.
+#[derive(Clone, Copy)]
+pub(super) struct SourceCleanup {
+    pub(super) delete_retention_ms: Option<Ms>,
+    pub(super) retention_ms: Option<Ms>,
+}
+
 pub(super) struct SourceConnection {
     broker: Arc<SourceBroker>,
     client: AdminClient,
@@ -324,15 +331,15 @@ impl SourceConnection {
             .collect())
     }
 
-    /// The `delete.retention.ms` of each partition's topic, in their order. It is `None` unless the topic is compacted.
-    pub(super) async fn delete_retentions(
+    /// The cleanup settings of each partition's topic, in their order.
+    pub(super) async fn cleanups(
         &mut self,
         partitions: &[SourcePartition],
-    ) -> Result<Vec<Result<Option<Ms>, ErrorCode>>, String> {
-        let (policy_key, retention_key) = ("cleanup.policy", "delete.retention.ms");
+    ) -> Result<Vec<Result<SourceCleanup, ErrorCode>>, String> {
+        let keys = ["cleanup.policy", "delete.retention.ms", "retention.ms"];
         let resource = DescribeConfigsResource::default()
             .with_resource_type(ConfigKind::Topic as i8)
-            .with_configuration_keys(Some(vec![text(policy_key), text(retention_key)]));
+            .with_configuration_keys(Some(keys.map(text).into()));
         let names: BTreeSet<&str> = partitions.iter().map(|it| it.key.0.as_str()).collect_btree();
         let resources = names.into_iter().map(|name| resource.clone().with_resource_name(text(name)));
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
@@ -346,10 +353,14 @@ impl SourceConnection {
             }
             let value =
                 |key: &str| result.configs.iter().find(|it| it.name.as_str() == key)?.value.as_deref();
-            let is_compacted = value(policy_key).is_some_and(|it| it.contains("compact"));
-            Ok(value(retention_key)
-                .and_then(|it| it.parse::<Ms>().ok())
-                .filter(|&ms| is_compacted && ms >= 0))
+            let [policy, tombstones, records] = keys.map(value);
+            let limit = |wanted: &str, ms: Option<&str>| {
+                ms?.parse::<Ms>().ok().filter(|&ms| ms >= 0 && policy.is_some_and(|it| it.contains(wanted)))
+            };
+            Ok(SourceCleanup {
+                delete_retention_ms: limit("compact", tombstones),
+                retention_ms: limit("delete", records),
+            })
         };
         Ok(partitions.iter().map(retention).collect())
     }

@@ -190,8 +190,8 @@ impl Cursor {
         (self.last_batch, self.verification) = (None, Verification::Done);
     }
 
-    /// Explains [`Step::OutOfRange`].
-    pub(super) fn on_source_start(&mut self, start: Offset, accepts_gap: bool) -> Result<(), Failure> {
+    /// Explains [`Step::OutOfRange`], and continues at `start`. Returns the first offset that the copy has missed, if it has missed any.
+    pub(super) fn on_source_start(&mut self, start: Offset) -> Result<Option<Offset>, Failure> {
         let next = self.next.offset;
         if start <= self.position().offset {
             return Err(truncated(format!(
@@ -199,13 +199,8 @@ impl Cursor {
                 self.next.last_epoch
             )));
         }
-        if start > next && self.log_end != self.unused_end && !accepts_gap {
-            let message =
-                format!("the source deleted offsets {next} to {} before they were copied", start - 1);
-            return Err(Failure { cause: FailureCause::RecordsMissed, message });
-        }
         self.skip_to(start);
-        Ok(())
+        Ok((start > next && self.log_end != self.unused_end).then_some(next))
     }
 
     /// Handles the response to a fetch at [`Cursor::position`].

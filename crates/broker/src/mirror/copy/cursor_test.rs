@@ -86,7 +86,7 @@ fn a_last_batch_that_was_compacted_or_deleted_is_no_truncation() {
         );
     }
     let mut cursor = reconnected();
-    cursor.on_source_start(10, false).unwrap();
+    cursor.on_source_start(10).unwrap();
     assert_eq!(feed(&mut cursor, 10, &[]), store(None, &[]));
 }
 
@@ -100,16 +100,15 @@ fn a_stale_high_watermark_is_no_truncation_but_a_shorter_log_is() {
 
     let rejected = Fetched { error: ErrorCode::OffsetOutOfRange, ..fetched(-1, &[]) };
     assert_eq!(cursor.on_fetched(&rejected, 0), Step::OutOfRange);
-    assert_eq!(cursor.on_source_start(0, true).unwrap_err().cause, FailureCause::SourceTruncated);
+    assert_eq!(cursor.on_source_start(0).unwrap_err().cause, FailureCause::SourceTruncated);
     let diverged = Fetched { diverges_at: Some(5), ..fetched(20, &[]) };
     assert_eq!(cause(verified().on_fetched(&diverged, 0)), FailureCause::SourceTruncated);
 }
 
 #[test]
-fn retention_may_overtake_only_a_new_copy_or_with_consent() {
-    assert_eq!(verified().on_source_start(100, false).unwrap_err().cause, FailureCause::RecordsMissed);
-    for (mut cursor, accepts_gap) in [(verified(), true), (fresh(), false)] {
-        cursor.on_source_start(100, accepts_gap).unwrap();
+fn only_a_new_copy_misses_nothing_below_the_sources_log_start() {
+    for (mut cursor, missed) in [(verified(), Some(10)), (fresh(), None)] {
+        assert_eq!(cursor.on_source_start(100), Ok(missed));
         assert_eq!(cursor.position(), FetchPosition { offset: 100, last_epoch: -1 });
         assert_eq!(feed(&mut cursor, 105, &[]), store(None, &[]));
         assert_eq!(feed(&mut cursor, 105, &batch(98..105, "b")), store(Some(98), &batch(98..105, "b")));
@@ -152,10 +151,10 @@ fn a_partial_first_batch_is_invalid_only_in_a_fetch_of_its_own() {
 #[test]
 fn a_copy_that_its_own_retention_has_emptied_still_misses_records() {
     let emptied = || Cursor::new(10, FetchPosition { offset: 10, last_epoch: -1 }, None);
-    assert_eq!(emptied().on_source_start(100, false).unwrap_err().cause, FailureCause::RecordsMissed);
+    assert_eq!(emptied().on_source_start(100), Ok(Some(10)));
     let mut failed_back = emptied();
     failed_back.mark_unused();
-    assert_eq!(failed_back.on_source_start(100, false), Ok(()));
+    assert_eq!(failed_back.on_source_start(100), Ok(None));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! A mirrored partition that this broker leads: the state that the loops and the status share.
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -48,6 +49,9 @@ pub(super) struct LedState {
     ///
     /// It is not stored. So only the broker that leads when the operator accepts a gap passes it: a later leader cannot tell it from a new one.
     pub(super) accepted_end: Option<Offset>,
+    /// The number of deleted offsets that this leader has skipped, and the last such range.
+    pub(super) skipped_offsets: i64,
+    pub(super) last_gap: Option<Range<Offset>>,
     /// In `Draining`: the source's end after the last forwarded produce.
     pub(super) drain_end: Option<Offset>,
     /// In `Sealing`, `Fenced` and `Truncating`.
@@ -79,6 +83,11 @@ impl LedState {
     /// The offset below which the operator has accepted a gap.
     pub(super) fn accepted_below(&self) -> Offset {
         self.accepted_end.unwrap_or(Offset::MAX)
+    }
+
+    /// True if the operator has set the compaction here, so that the local settings say nothing about the source's.
+    pub(super) fn has_own_compaction(&self) -> bool {
+        ["cleanup.policy", "delete.retention.ms"].iter().any(|key| self.topic.local_settings.contains(*key))
     }
 
     /// No record was copied before this time.
@@ -130,6 +139,8 @@ impl LedPartition {
             has_continued: false,
             overdue_retention_ms: None,
             accepted_end: Some(0),
+            skipped_offsets: 0,
+            last_gap: None,
             drain_end: None,
             done: None,
             retry_at: 0,
@@ -163,6 +174,7 @@ impl LedPartition {
             // A failback has another source.
             (state.progress, state.route, state.empty_at) = (Progress::default(), None, 0);
             (state.has_continued, state.overdue_retention_ms) = (false, None);
+            (state.skipped_offsets, state.last_gap) = (0, None);
         }
         (state.topic, state.leader_epoch) = (Arc::clone(topic), Some(leader_epoch));
     }
@@ -202,6 +214,8 @@ impl LedPartition {
             log_start: position.log_start,
             high_watermark: position.high_watermark,
             open_transactions,
+            skipped_offsets: state.skipped_offsets,
+            last_gap: state.last_gap.clone(),
             error: state.error.clone(),
             done: done.filter(|_| state.leader_epoch == Some(position.leader_epoch)),
             ..state.progress.status(now)

@@ -57,12 +57,12 @@ async fn find_retentions(
         return;
     }
     let partitions: Vec<_> = assignments.iter().map(|it| it.source.clone()).collect();
-    match connection.delete_retentions(&partitions).await {
+    match connection.cleanups(&partitions).await {
         Ok(retentions) => {
             for (mut assignment, retention) in assignments.into_iter().zip(retentions) {
                 match retention {
-                    Ok(retention_ms) => {
-                        assignment.on_source_retention(retention_ms);
+                    Ok(cleanup) => {
+                        assignment.on_source_retention(cleanup);
                         broker.dispatch(assignment, Turn::Next);
                     }
                     Err(error) => assignment.interrupt(Interruption::Retry(format!(

@@ -1,6 +1,6 @@
 //! The work of partition leaders on mirrored topics. See `docs/architecture/mirror-copy.md`.
 //!
-//! `cursor`, `tombstones`, `progress`, `session` and `limits` decide, without I/O. For each mirror, `router` creates an `assignment` per
+//! `cursor`, `deleted_gap`, `tombstones`, `progress`, `session` and `limits` decide, without I/O. For each mirror, `router` creates an `assignment` per
 //! partition, which moves between the `tail`, `backfill` and `lookups` loops of its `source_broker`. Any error drops the assignment, and
 //! the router creates the next one from the local log and fresh metadata.
 
@@ -8,6 +8,7 @@ mod assignment;
 mod backfill;
 mod connection;
 mod cursor;
+mod deleted_gap;
 mod end_gap;
 mod led_partition;
 mod limits;

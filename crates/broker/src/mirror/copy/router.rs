@@ -233,7 +233,7 @@ impl Router {
     fn query_end(&self, led: &Arc<LedPartition>, is_scan: bool, now: Ms) {
         let settings = led.partition.settings();
         let mut state = led.lock();
-        if is_scan && settings.log.cleanup.compact {
+        if is_scan && settings.log.cleanup.compact && !state.has_own_compaction() {
             state.keep_overdue_retention(settings.log.compaction.delete_retention_ms, now);
         }
         let Some(route) = state.route else { return };

@@ -7,6 +7,7 @@ mod history;
 mod plan;
 mod round;
 mod source_groups;
+mod source_topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::GroupId;
-use tokio::time::timeout;
 
 use crate::admin::groups::classic_subscription;
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
@@ -13,7 +12,6 @@ use crate::coordinator::group::mirror::rpc::{ByPartition, Position};
 use crate::coordinator::shard::TEXT_BYTES_MAX;
 use crate::metadata::MetadataImage;
 use crate::mirror::source::in_time;
-use crate::mirror::sync::source_reads::{list_named, log_ends};
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{
@@ -194,11 +192,13 @@ impl SourceReader<'_> {
         let mut groups = self.describe_classic(broker, ids).await?;
         self.describe_others(broker, &mut groups).await?;
         let target = Target::Broker(broker);
-        if self.client.version::<OffsetFetchRequest>(target, 7..=9).await? >= BATCHED_FETCH_VERSION {
-            self.fetch_batched(target, ids, groups).await
+        groups = if self.client.version::<OffsetFetchRequest>(target, 7..=9).await? >= BATCHED_FETCH_VERSION {
+            self.fetch_batched(target, ids, groups).await?
         } else {
-            self.fetch_pipelined(target, groups).await
-        }
+            self.fetch_pipelined(target, groups).await?
+        };
+        self.retain_originals(target, &mut groups).await?;
+        Ok(groups)
     }
 
     /// Up to version 5, DescribeGroups reports a missing group and a group of another type as dead.
@@ -338,40 +338,23 @@ impl SourceReader<'_> {
         Ok(())
     }
 
-    /// The log end offsets of the source's partitions. A topic is left out if the source does not return it in time.
-    pub(super) async fn log_ends(&self, topics: &BTreeSet<TopicId>) -> SourceEnds {
-        let ids: BTreeMap<&str, TopicId> = topics
-            .iter()
-            .filter_map(|id| Some((&*self.image.topics().get_by_id(*id)?.name, *id)))
-            .collect_btree();
-        if ids.is_empty() {
-            return SourceEnds::new();
-        }
-        let read = async {
-            let listing =
-                list_named(self.client, Target::Any, &Vec::from_iter(ids.keys().copied())).await.ok()?;
-            let is_original =
-                |id, source_id| self.image.mirrored_topic(id).is_some_and(|it| it.source_id == source_id);
-            let originals = ids.iter().filter_map(|(name, id)| {
-                Some((*name, listing.get(name).filter(|it| is_original(*id, it.id))?))
-            });
-            let originals: Vec<_> = originals.collect();
-            Some(log_ends(self.client, &originals).await)
-        };
-        let ends = timeout(SOURCE_TIMEOUT, Box::pin(read)).await.ok().flatten().unwrap_or_default();
-        ends.into_iter().filter_map(|(name, ends)| Some((*ids.get(name.as_str())?, ends))).collect_btree()
-    }
-
-    /// Commits as an admin client, which the source rejects as soon as the group has a member there.
+    /// Commits as an admin client, which the source rejects as soon as the group has a member there. The offsets of a topic that the
+    /// source no longer has are left out, which is an error.
     pub(super) async fn commit(
         &self,
         broker: NodeId,
         group: &str,
         offsets: &ByPartition<Position>,
     ) -> Result<(), AdminError> {
+        let (target, copies) = (Target::Broker(broker), offsets.keys().copied().collect_btree());
+        let originals = in_time(SOURCE_TIMEOUT, Box::pin(self.originals(target, &copies))).await?;
         let mut request = OffsetCommitRequest { group_id: text(group).into(), ..Default::default() };
         for (id, positions) in offsets {
-            let Some(topic) = self.image.topics().get_by_id(*id) else { continue };
+            let (Some(topic), Some(Ok(Some(original)))) =
+                (self.image.topics().get_by_id(*id), originals.get(id))
+            else {
+                continue;
+            };
             let partitions = positions.iter().map(|(index, it)| OffsetCommitRequestPartition {
                 partition_index: *index,
                 committed_offset: it.offset,
@@ -379,12 +362,28 @@ impl SourceReader<'_> {
                 committed_metadata: Some(text(&it.metadata)),
             });
             let (name, partitions) = (text(&topic.name).into(), partitions.collect());
-            request.topics.push(OffsetCommitRequestTopic { name, partitions, ..Default::default() });
+            let topic_id = original.id.unwrap_or(TopicId::NIL).0;
+            request.topics.push(OffsetCommitRequestTopic {
+                name,
+                topic_id,
+                partitions,
+                ..Default::default()
+            });
         }
-        let response =
-            in_time(SOURCE_TIMEOUT, Box::pin(self.client.call(Target::Broker(broker), 6..=9, &request)))
-                .await?;
-        let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
-        Ok(partitions.try_for_each(|it| KafkaError::check(it.error_code, None))?)
+        // Version 10 sends the ids, so that the source also rejects a topic that was recreated after the check.
+        let version_max = if request.topics.iter().any(|it| it.topic_id.is_nil()) { 9 } else { 10 };
+        if !request.topics.is_empty() {
+            let response =
+                in_time(SOURCE_TIMEOUT, Box::pin(self.client.call(target, 6..=version_max, &request)))
+                    .await?;
+            let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+            partitions.try_for_each(|it| KafkaError::check(it.error_code, None))?;
+        }
+        if request.topics.len() < offsets.len() {
+            return Err(AdminError::Other(
+                "one of its topics is deleted, recreated or hidden there".to_owned(),
+            ));
+        }
+        Ok(())
     }
 }

@@ -120,12 +120,10 @@ impl MirrorCoordinator {
 
     /// Reports the selected topics that wait for the ACL sync.
     fn skip_new_topics(&self, listing: &Listing) {
-        let image = self.context.image();
-        let has_copy =
-            |name: &str| image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| self.owns(&it));
-        let new = listing.topics.keys().filter(|it| image.mirror_selects(&self.mirror, it) && !has_copy(it));
-        let skipped = new.take(LISTED_MAX).map(|it| (it.clone(), "the ACLs are not synced".to_owned()));
-        self.findings.lock().skipped_topics = skipped.collect_btree();
+        let (new, skipped) = self.new_topics(listing);
+        let waiting = new.into_iter().map(|it| (it.0.to_owned(), "the ACLs are not synced".to_owned()));
+        self.findings.lock().skipped_topics =
+            skipped.into_iter().chain(waiting).take(LISTED_MAX).collect_btree();
     }
 
     async fn list_source(&self) -> Result<(Arc<AdminClient>, Listing), SourceError> {

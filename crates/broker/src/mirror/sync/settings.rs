@@ -14,38 +14,10 @@ use crate::mirror::source::SourceError;
 use crate::schema::api::DescribeConfigsRequest;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::describe_configs_response::DescribeConfigsResult;
+use crate::schema::mirror::{CLEANUP_KEYS, PRODUCE_KEYS, copied_keys};
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, NodeId, WriteBug};
 
-/// These decide what is deleted. The copy always gets the effective value, so that no local default can apply.
-const CLEANUP_KEYS: [&str; 6] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-/// Producers notice these. The copy also gets an inherited value, if the local default differs.
-const PRODUCE_KEYS: [&str; 5] = [
-    "compression.type",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-];
-/// The copy gets these only if they are set on the source topic itself.
-const OVERRIDE_KEYS: [&str; 9] = [
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.zstd.level",
-    "errors.deadletterqueue.group.enable",
-    "max.decompressed.message.bytes",
-    "min.cleanable.dirty.ratio",
-    "segment.bytes",
-    "segment.jitter.ms",
-    "segment.ms",
-];
 /// Before Kafka 4.0, this stands in for a timestamp limit that is missing or unlimited.
 const OLD_TIMESTAMP_KEY: &str = "message.timestamp.difference.max.ms";
 pub(in crate::mirror) const MIN_ISR_KEY: &str = "min.insync.replicas";
@@ -55,10 +27,6 @@ const VALUE_BYTES_MAX: usize = 100;
 /// The settings that a copy should have. `None` stands for the local default. Other keys belong to the operator.
 pub(super) type Settings = BTreeMap<&'static str, Option<String>>;
 type SettingsByTopic = BTreeMap<String, Result<Settings, String>>;
-
-fn copied_keys() -> impl Iterator<Item = &'static str> {
-    CLEANUP_KEYS.into_iter().chain(PRODUCE_KEYS).chain(OVERRIDE_KEYS)
-}
 
 /// Returns a result for each topic. It asks a leader of the topic, because another broker may be stale or have other defaults.
 pub(super) async fn read(

@@ -15,7 +15,7 @@ use crate::schema::api::offset_for_leader_epoch_request::{OffsetForLeaderPartiti
 use crate::schema::api::{
     ListOffsetsRequest, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
 };
-use crate::schema::mirror::{NameFilter, is_internal_topic};
+use crate::schema::mirror::{MirroredTopic, NameFilter, is_internal_topic};
 use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -65,6 +65,14 @@ impl Listing {
 }
 
 impl ListedTopic {
+    /// False if this topic has only taken the name of the copy's source. Without topic ids, only fewer partitions show that.
+    pub(in crate::mirror) fn is_source_of(&self, copy: &MirroredTopic, partition_count: usize) -> bool {
+        match copy.source_id {
+            Some(id) => self.id == Some(id),
+            None => self.leaders.len() >= partition_count,
+        }
+    }
+
     fn new(mut topic: MetadataResponseTopic, brokers: &[NodeId]) -> Result<ListedTopic, ErrorCode> {
         if topic.error_code != 0 {
             return Err(ErrorCode::from_answer(topic.error_code));

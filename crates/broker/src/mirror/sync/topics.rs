@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join;
+
 use super::settings::{self, Settings};
-use super::source_reads::{ListedTopic, Listing, list_named, named_topics};
+use super::source_reads::{ListedTopic, Listing, list_named, log_ends, named_topics};
 use super::{LISTED_MAX, LocalTopic, MirrorCoordinator, Reasons, expect_none};
 use crate::admin::{AdminClient, Target};
 use crate::config::Props;
 use crate::metadata::configs::ConfigMap;
-use crate::metadata::{ConfigResource, MetadataImage};
+use crate::metadata::{ConfigResource, MetadataImage, Topic};
 use crate::schema::mirror::{BrokerChange, SourceTopic, TopicChange, TopicState, is_internal_topic};
-use crate::types::{CollectBTree, ErrorCode};
+use crate::types::{CollectBTree, ErrorCode, Offset};
 
 const TOPICS_PER_COMMAND: usize = 1000;
 /// Bounds the partitions that one source can create in this cluster.
@@ -32,10 +34,7 @@ impl PartitionBudget {
 impl LocalTopic {
     /// The source topic, unless it is missing or another one has taken its name.
     pub(super) fn original<'a>(&self, listing: &'a Listing) -> Option<&'a ListedTopic> {
-        listing.get(self.name()).filter(|listed| match self.entry.source_id {
-            Some(id) => listed.id == Some(id),
-            None => listed.leaders.len() >= self.topic.partitions.len(),
-        })
+        listing.get(self.name()).filter(|it| it.is_source_of(&self.entry, self.topic.partitions.len()))
     }
 
     /// The settings that differ from `wanted`. Adds to `problems` what it holds back.
@@ -53,6 +52,7 @@ impl LocalTopic {
             // After a failback, a copy may still inherit its retention.
             let effective = if current.contains_key(key) { &**current } else { defaults };
             if current.get(key).map(|it| &**it) == value.as_deref()
+                || self.entry.local_settings.contains(key)
                 || (keeps_deleted
                     && settings::is_retention(key)
                     && settings::may_delete_more(effective, key, value.as_deref()))
@@ -91,10 +91,12 @@ impl MirrorCoordinator {
     pub(super) async fn add_new_topics(&self, client: &AdminClient, listing: &Listing) -> Result<(), String> {
         let (new, mut skipped) = self.new_topics(listing);
         let (layers, mut topics) = (self.context.cluster.layers.load_full(), Vec::new());
-        for (name, settings) in settings::read(client, &layers, &new).await {
+        let (settings, mut ends) = join(settings::read(client, &layers, &new), log_ends(client, &new)).await;
+        for (name, settings) in settings {
             match settings {
                 Ok(settings) => {
-                    topics.extend(listing.get(&name).map(|listed| definition(name, listed, settings)))
+                    let ends = ends.remove(&name).unwrap_or_default();
+                    topics.extend(listing.get(&name).map(|listed| definition(name, listed, settings, &ends)));
                 }
                 Err(why) => drop(skipped.insert(name, why)),
             }
@@ -136,14 +138,38 @@ impl MirrorCoordinator {
         Ok(hidden)
     }
 
+    /// Fails unless `local` is, or was until its switch, this mirror's copy of the source topic with its name.
+    fn check_copy(
+        &self,
+        image: &MetadataImage,
+        local: &Topic,
+        listed: Option<&ListedTopic>,
+    ) -> Result<(), &'static str> {
+        // A stopped topic outlives its mirror, whose name and source a new one may have.
+        let created_at = image.mirror(&self.mirror).map_or(0, |it| it.created_at);
+        let entry = image.mirrored_topic(local.id).filter(|it| self.owns(it));
+        let entry = entry.filter(|it| it.state != TopicState::Stopped || it.changed_at >= created_at);
+        let entry = entry.ok_or("a topic outside the mirror has this name")?;
+        // A stopped topic may have grown since.
+        let copied =
+            if entry.state == TopicState::Stopped { entry.offsets.len() } else { local.partitions.len() };
+        match listed {
+            Some(listed) if !listed.is_source_of(&entry, copied) => {
+                Err("the local topic is the copy of an earlier topic with this name")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The selected topics that have no copy: those that can get one, and the others.
-    fn new_topics<'a>(&self, listing: &'a Listing) -> (Vec<(&'a str, &'a ListedTopic)>, Reasons) {
+    pub(super) fn new_topics<'a>(&self, listing: &'a Listing) -> (Vec<(&'a str, &'a ListedTopic)>, Reasons) {
         let image = self.context.image();
         let (mut new, mut skipped, mut budget) = (Vec::new(), Reasons::new(), self.partition_budget(&image));
         for (name, listed) in listing.topics.iter().filter(|it| image.mirror_selects(&self.mirror, it.0)) {
             let outcome = match (image.topics().get(name), listed) {
-                (Some(local), _) if image.mirrored_topic(local.id).is_some_and(|it| self.owns(&it)) => Ok(()),
-                (Some(_), _) => Err("a topic outside the mirror has this name".to_owned()),
+                (Some(local), _) => {
+                    self.check_copy(&image, local, listed.as_ref().ok()).map_err(str::to_owned)
+                }
                 (None, Err(code)) => Err(format!("the source returns {}", code.name())),
                 (None, Ok(listed)) => {
                     budget.take(listed.leaders.len()).map(|()| new.push((name.as_str(), listed)))
@@ -198,13 +224,19 @@ impl MirrorCoordinator {
     }
 }
 
-fn definition(name: String, listed: &ListedTopic, settings: Settings) -> SourceTopic {
+fn definition(
+    name: String,
+    listed: &ListedTopic,
+    settings: Settings,
+    ends: &[Option<Offset>],
+) -> SourceTopic {
     SourceTopic {
         name,
         source_id: listed.id,
         partition_count: listed.leaders.len() as i32,
         replication_factor: listed.replication_factor,
         leader_epoch: listed.highest_epoch,
+        ends: ends.iter().map(|it| it.unwrap_or(0)).collect(),
         configs: settings
             .into_iter()
             .filter_map(|(key, value)| Some((key.to_owned(), value?)))

@@ -14,8 +14,8 @@ use crate::types::{ErrorCode, NodeId};
 use super::super::command::{ApiError, ConfigChange, ConfigOp, Reply};
 use super::topics::invalid_name;
 use super::{
-    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, pending,
-    too_large,
+    Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, mirrors,
+    pending, too_large,
 };
 
 pub(super) fn alter_incrementally(
@@ -23,7 +23,11 @@ pub(super) fn alter_incrementally(
     changes: &[(ConfigResource, Vec<ConfigChange>)],
     validate_only: bool,
 ) -> Result<Decision, ApiError> {
-    finish(facts, changes, validate_only, |resource, changes| alter_one(facts, resource, changes))
+    finish(facts, changes, validate_only, |resource, changes| {
+        let set = changes.iter().filter(|it| !matches!(it.op, ConfigOp::Delete));
+        let named: Vec<_> = set.map(|it| it.name.as_str()).collect();
+        mirrors::with_local_settings(facts.image, resource, &named, alter_one(facts, resource, changes)?)
+    })
 }
 
 pub(super) fn replace(
@@ -31,7 +35,10 @@ pub(super) fn replace(
     configs: &[(ConfigResource, Vec<(String, Option<String>)>)],
     validate_only: bool,
 ) -> Result<Decision, ApiError> {
-    finish(facts, configs, validate_only, |resource, values| replace_one(facts, resource, values))
+    finish(facts, configs, validate_only, |resource, values| {
+        // The request must repeat every value that stays, so only a changed one shows what the operator wants.
+        mirrors::with_local_settings(facts.image, resource, &[], replace_one(facts, resource, values)?)
+    })
 }
 
 fn finish<T>(

@@ -83,7 +83,13 @@ pub fn restore(
         records.push(partition_record(deleted.id.0, index, &partition));
         elected.partitions.set(index as usize, Arc::new(partition));
     }
-    records.extend(mirrors::after_restore(facts.image, &elected, name != &*deleted.name, now));
+    records.extend(mirrors::after_restore(
+        facts.image,
+        &elected,
+        name != &*deleted.name,
+        wanted.retention_ms.is_some(),
+        now,
+    ));
     records.extend(forget(facts.image, std::slice::from_ref(&deleted)));
     Ok((records, Restored { deleted, retention_ms }))
 }

@@ -115,6 +115,9 @@ pub struct SourceTopic {
     /// The highest leader epoch of its partitions.
     pub leader_epoch: LeaderEpoch,
     pub configs: BTreeMap<String, String>,
+    /// The log end offset of each partition, or 0 where it is unknown.
+    #[serde(default)]
+    pub ends: Vec<Offset>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

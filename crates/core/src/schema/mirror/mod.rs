@@ -5,12 +5,14 @@
 mod commands;
 mod filter;
 mod gaps;
+mod settings;
 mod state;
 mod status;
 
 pub use commands::*;
 pub use filter::{NameMatcher, is_internal_topic};
 pub use gaps::*;
+pub use settings::*;
 pub use state::*;
 pub use status::*;
 

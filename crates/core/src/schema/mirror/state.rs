@@ -1,10 +1,11 @@
 //! What the cluster metadata stores about mirrors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::TopicVersion;
+use crate::schema::restore::RestoreOrigin;
 use crate::types::{LeaderEpoch, Ms, Offset, ProducerId, TopicId};
 
 /// The most aborted transactions that the entry of one topic lists.
@@ -130,10 +131,19 @@ pub struct MirroredTopic {
     pub failure: Option<Failure>,
     /// The operator has accepted that the copy skips the records which the source deleted before this generation.
     pub accepts_gap: bool,
+    /// The copied keys that the operator has set here. The mirror does not change them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub local_settings: BTreeSet<String>,
+    /// By partition, the source's log end offset when the copy was created. The records below it are the first copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub initial_ends: Vec<Offset>,
     /// In `Sealing` and `Stopped`.
     pub switch: Option<Switch>,
     /// By partition. In `Stopped`, the end of the copied records. In `Truncating`, the offset to truncate to. Otherwise empty.
     pub offsets: Vec<Offset>,
+    /// Set if the topic is a copy of a backup. It then belongs to no mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreOrigin>,
 }
 
 impl MirroredTopic {
@@ -209,7 +219,7 @@ pub enum FailureCause {
     SourceRecreated,
     /// Another cluster responds at the source's address.
     SourceReplaced,
-    /// The source deleted records before they were copied.
+    /// The source deleted records before they were copied, and the copy should have kept them.
     RecordsMissed,
     /// The copy of a compacted topic fell behind by more than `delete.retention.ms`.
     TombstonesMissed,

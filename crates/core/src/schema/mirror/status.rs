@@ -1,6 +1,7 @@
 //! The bodies of DescribeMirrors and CheckMirrorSource.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,11 @@ pub struct PartitionStatus {
     /// The time since the source's end last grew by a batch that was not forwarded, or since this leader began to watch.
     pub quiet_ms: Option<Ms>,
     pub open_transactions: Vec<AbortedTransaction>,
+    /// The number of offsets that this leader has skipped because the source had deleted them, and the last such range.
+    #[serde(default)]
+    pub skipped_offsets: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_gap: Option<Range<Offset>>,
     /// The error that the leader is retrying.
     pub error: Option<String>,
     /// Set when the leader has finished its part of `Draining`, `Sealing`, `Fenced` or `Truncating`.

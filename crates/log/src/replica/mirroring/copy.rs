@@ -130,6 +130,28 @@ impl<'a> MirrorLog<'a> {
         batches.error.map_or(Ok(bytes), Err)
     }
 
+    /// Ends the open transactions before a gap that reaches up to `offset`. The gap may hide an abort marker, and the producer's next
+    /// commit would then expose the aborted records. Blocks.
+    ///
+    /// The abort markers take the first offsets of the gap, so every replica has them before any later batch. If the gap is too narrow
+    /// for them, the log starts again at `offset`, and so does each follower that finds the log start offset above its end.
+    pub(in crate::replica) fn abort_before_gap(
+        &self,
+        leader_epoch: LeaderEpoch,
+        offset: Offset,
+        now: Ms,
+    ) -> Result<(), MirrorLogError> {
+        let mut state = self.lock_copying(leader_epoch)?;
+        let (markers, end) = (state.log().mirror_copy().gap_markers()?, state.log().log_end_offset());
+        if markers.is_empty() || offset <= end {
+            Ok(())
+        } else if markers.len() as Offset <= offset - end {
+            self.store(state, SourceBatches::read(&markers.concat()), leader_epoch, now).map(drop)
+        } else {
+            Ok(self.partition.truncate(&mut state, |log| log.truncate_fully_and_start_at(offset))?)
+        }
+    }
+
     /// Continues the copy at `offset`, which becomes the log start offset if the log is empty. No record is deleted.
     ///
     /// If the source has no batch there yet, an empty batch moves the log end offset, so that the move is committed like any append.

@@ -200,6 +200,33 @@ async fn a_copy_starts_inside_a_batch_and_keeps_its_records_across_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_gap_exposes_no_open_transaction_on_any_replica() {
+    // The two markers fit into the first gap, and not into the second.
+    for (offset, start, aborted) in [(6, 0, vec![(1, 0), (2, 2)]), (5, 5, Vec::new())] {
+        let cluster = mirroring();
+        let open = [(0, 1), (2, 2)].map(|(offset, id)| filled(produced_by(offset, id, 0).transactional()));
+        copy(&cluster, 1, &open).unwrap();
+        until_all_have(&cluster, 0, 4).await;
+        cluster.partition(1).abort_before_gap(100, offset, NOW).unwrap();
+        let commit = EndTxnMarker { commit: true, coordinator_epoch: 0 };
+        let next = [
+            filled(produced_by(offset, 1, 0).transactional()),
+            end_txn_batch(offset + 2, 3, 1, 0, commit, NOW),
+        ];
+        copy(&cluster, 1, &next).unwrap();
+        for node in 1..=3 {
+            until_all_have(&cluster, start, offset + 3).await;
+            restart(&cluster, node, node).await;
+            until_all_have(&cluster, start, offset + 3).await;
+            let committed = Read { isolation: Isolation::ReadCommitted, ..consumer_read(start, false) };
+            let read = cluster.partition(node).read(&committed);
+            assert_eq!((read.last_stable_offset, read.aborted), (offset + 3, Some(aborted.clone())));
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_is_ahead_of_its_new_leader_rejoins() {
     let cases = [(Some(3), 3), (Some(3), 7), (None, 7), (Some(-1), -1), (None, -1)];
     for ((common, ahead), is_switched) in cases.into_iter().flat_map(|it| [(it, false), (it, true)]) {

@@ -172,13 +172,16 @@ impl<'a> MirrorCopy<'a> {
 
     /// A batch without records that moves the log end offset to `end`, and continues the last leader epoch.
     pub(crate) fn empty_batch_before(&mut self, end: Offset) -> Result<Vec<u8>, StorageError> {
-        let stored = self.last_header()?.map(|header| BatchHeader::of(&header).partition_leader_epoch());
-        let epoch = stored.max(
-            self.log.epochs().epoch_for(self.log.offsets().log_start().max(self.log.offsets().end() - 1)),
-        );
-        let mut batch = BatchBuilder::new(end - 1).leader_epoch(epoch.unwrap_or(-1));
+        let mut batch = BatchBuilder::new(end - 1).leader_epoch(self.last_epoch()?);
         batch.keep_last_offset_delta(0);
         Ok(batch.finish())
+    }
+
+    /// The leader epoch of the last batch, or -1.
+    fn last_epoch(&mut self) -> Result<LeaderEpoch, StorageError> {
+        let stored = self.last_header()?.map(|header| BatchHeader::of(&header).partition_leader_epoch());
+        let last = self.log.offsets().log_start().max(self.log.offsets().end() - 1);
+        Ok(stored.max(self.log.epochs().epoch_for(last)).unwrap_or(-1))
     }
 
     pub(crate) fn has_open_transaction(&mut self) -> Result<bool, StorageError> {
@@ -189,6 +192,18 @@ impl<'a> MirrorCopy<'a> {
     pub(crate) fn has_open_transaction_of(&mut self, id: ProducerId) -> Result<bool, StorageError> {
         self.log.ready()?;
         Ok(self.log.producers().producer(id).is_some_and(|entry| entry.current_txn_first_offset.is_some()))
+    }
+
+    /// An abort marker for each open transaction. They continue the last leader epoch, and are no newer than their records.
+    pub(crate) fn gap_markers(&mut self) -> Result<Vec<Vec<u8>>, StorageError> {
+        let (leader_epoch, end) = (self.last_epoch()?, self.log.offsets().end());
+        let producers = self.log.producers().producers().into_iter();
+        let open = producers.filter(|(_, entry)| entry.current_txn_first_offset.is_some());
+        let markers = open.zip(end..).map(|((id, entry), offset)| {
+            let abort = EndTxnMarker { commit: false, coordinator_epoch: entry.coordinator_epoch.max(0) };
+            end_txn_batch(offset, leader_epoch, id, entry.epoch, abort, entry.last_timestamp)
+        });
+        Ok(markers.collect())
     }
 
     /// The abort markers that the copy still needs before it is writable. They end the open transactions, and clear the producer and

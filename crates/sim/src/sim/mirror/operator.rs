@@ -90,17 +90,19 @@ impl World {
         Ok(())
     }
 
-    /// Deletes records at `source` that `copy` has, and waits until the copy has deleted them too, unless it keeps them.
+    /// Deletes records at `source`, and waits until `copy` has deleted them too, unless it keeps them. A copy that does not keep them
+    /// may not have them yet, and must skip them.
     pub(super) async fn delete_records(&self, source: &Site, copy: &Site) -> Result<(), String> {
         let name = topic_name(TRIMMED.0);
         let read = async || reader::read_log(&copy.cx, &name, TRIMMED.1).await;
-        let end = self.retry("find records to delete", async || Ok(read().await?.end)).await?;
-        let offset = (end - self.below(4) as Offset).max(self.history.lock().trimmed_to);
-        self.history.lock().trimmed_to = offset;
         let Plan { keep_deleted, has_start_time, .. } = self.plan;
         // A failback keeps the records that the first mirror has skipped.
         let keeps_them =
             copy.name != source.name && (keep_deleted || has_start_time && copy.name == self.sites[0].name);
+        let limit = if self.plan.is_varied && !keeps_them { source } else { copy };
+        let end = self.read(limit, &name, TRIMMED.1).await?.end;
+        let offset = (end - self.below(4) as Offset).max(self.history.lock().trimmed_to);
+        self.history.lock().trimmed_to = offset;
         self.retry(&format!("delete the records before {offset}"), async || {
             mirrored::delete_records(&source.cx, TRIMMED, offset).await?;
             let log = read().await?;

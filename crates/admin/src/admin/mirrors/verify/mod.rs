@@ -10,6 +10,7 @@ mod fetcher;
 pub(super) mod gaps;
 pub(super) mod groups;
 mod keys;
+pub(super) mod logs;
 pub(super) mod records;
 pub(super) mod report;
 pub(super) mod settings;
@@ -176,7 +177,9 @@ impl Verifier<'_> {
                     _ if topic.state == TopicState::Stopped => Vec::new(),
                     (_, Err(error)) => vec![Finding::failed_here(Some(name), &what, error)],
                     (Ok(there), Ok(here)) => {
-                        settings::differences(name, there, here, self.view.mirror.options.keep_deleted)
+                        let local = self.view.topic(name).map(|it| &it.topic.local_settings);
+                        let copied = there.without(&|key| local.is_some_and(|it| it.contains(key)));
+                        settings::differences(name, &copied, here, self.view.mirror.options.keep_deleted)
                     }
                 }
             };

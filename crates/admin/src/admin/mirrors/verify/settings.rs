@@ -55,6 +55,10 @@ impl Settings {
         self.0.get(key).map(|it| it.0.as_str())
     }
 
+    pub(super) fn without(&self, is_omitted: &dyn Fn(&str) -> bool) -> Settings {
+        Settings(self.0.clone().into_iter().filter(|it| !is_omitted(it.0)).collect_btree())
+    }
+
     /// A negative limit is unlimited.
     pub(in crate::admin::mirrors) fn limit(&self, key: &str) -> Option<i64> {
         self.get(key)?.parse().ok().filter(|it| *it >= 0)

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::controller::command::{Command, NewPartitions, Reply, TopicRef};
+use crate::controller::command::{Command, ConfigChange, ConfigOp, NewPartitions, Reply, TopicRef};
+use crate::controller::decide::configs;
 use crate::controller::decide::deletion::{self, DeletedTopicRef};
 use crate::controller::decide::restore::{Restore, restore};
 use crate::controller::decide::test_cluster::{Cluster, topic};
@@ -26,7 +27,15 @@ fn creation() -> MirrorChange {
 
 fn source(name: &str, partition_count: i32) -> SourceTopic {
     let (name, configs) = (name.to_owned(), BTreeMap::new());
-    SourceTopic { name, source_id: None, partition_count, replication_factor: 5, leader_epoch: 7, configs }
+    SourceTopic {
+        name,
+        source_id: None,
+        partition_count,
+        replication_factor: 5,
+        leader_epoch: 7,
+        configs,
+        ends: Vec::new(),
+    }
 }
 
 /// Three brokers with the mirror `m` and its topic `t`.
@@ -83,6 +92,17 @@ impl Cluster {
         self.run(Command::DeleteTopics(vec![TopicRef::Id(id)])).unwrap();
         DeletedTopicRef { name: "t".into(), id: Some(id) }
     }
+}
+
+#[test]
+fn a_sync_that_is_under_way_does_not_revert_the_operators_setting() {
+    let (mut cluster, resource) = (mirroring(), ConfigResource::topic("t"));
+    let set = ConfigChange { name: "retention.ms".into(), op: ConfigOp::Set, value: Some("5".into()) };
+    let decision = configs::alter_incrementally(&cluster.facts(), &[(resource.clone(), vec![set])], false);
+    cluster.apply(decision.unwrap().records);
+    let values = ["retention.ms", "segment.ms"].map(|key| (key.to_owned(), Some("900000".to_owned())));
+    assert!(cluster.accepts(TopicChange::Configure(values.into())));
+    assert_eq!(Vec::from_iter(cluster.image.configs().props(&resource).into_values()), ["5", "900000"]);
 }
 
 #[test]
@@ -250,10 +270,11 @@ fn a_deleted_copy_is_copied_anew_and_is_not_writable_when_restored() {
     assert_eq!((cluster.image.mirrored_topics().count(), cluster.image.mirror_entries().count()), (0, 2));
     assert!(cluster.send(MirrorChange::Delete).is_err());
     for (topic, name, state) in [(renamed, "other", Sealing), (restored, "t", Paused)] {
-        let wanted = Restore { topic, new_name: Some(name.into()), retention_ms: None };
+        let wanted = Restore { topic, new_name: Some(name.into()), retention_ms: Some(-1) };
         cluster.apply(restore(&cluster.facts(), &wanted, cluster.now).unwrap().0);
         assert_eq!(cluster.entry(name).state, state);
     }
+    assert!(cluster.entry("t").local_settings.contains("retention.ms"));
 }
 
 #[test]
@@ -287,4 +308,14 @@ fn the_coordinator_moves_only_when_it_is_fenced() {
     assert_eq!(cluster.image.mirror_coordinator("m"), Some(first));
     cluster.fence(first);
     assert_eq!(cluster.image.mirror_coordinator("m"), Some((first + 1) % 3 + 1));
+}
+
+/// The nodes of the test cluster do not register the feature.
+#[test]
+fn no_restore_of_a_backup_begins_while_a_node_lacks_support() {
+    let mut cluster = Cluster::new(1);
+    let (begin, mut rng) = (crate::schema::restore::RestoreChange::Begin(Vec::new()), cluster.rng.split());
+    let error = restores::alter(&cluster.facts(), (&begin, false), cluster.now, &mut rng).unwrap_err();
+    assert_eq!(error.code, ErrorCode::UnsupportedVersion);
+    assert!(error.message.unwrap().starts_with("Upgrade every node before you restore a backup"));
 }

@@ -5,10 +5,13 @@ mod batch;
 mod epochs;
 mod failback;
 mod lifecycle;
+pub mod restores;
+mod settings;
 mod source_topics;
 mod states;
 
 use self::batch::{Batch, ItemResult};
+pub(super) use self::settings::with_local_settings;
 pub(super) use self::states::after_restore;
 use super::Facts;
 use super::access::excerpt;

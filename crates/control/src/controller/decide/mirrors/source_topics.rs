@@ -30,7 +30,9 @@ pub(super) fn add(batch: &mut Batch<'_>, mirror: &Mirror, sources: &[SourceTopic
             let (created, records) =
                 topics::create_one(facts, &definition(facts, source)?, rng).map_err(reason)?;
             let entry = states::new_entry(facts, mirror, (created.id, source.source_id), state, now);
-            let mut all = topic_records(image, &MirroredTopic { previous, ..entry });
+            let count = source.ends.iter().rposition(|end| *end > 0).map_or(0, |last| last + 1);
+            let initial_ends = source.ends[..count.min(source.partition_count as usize)].to_vec();
+            let mut all = topic_records(image, &MirroredTopic { previous, initial_ends, ..entry });
             all.extend(epochs::start_in(epoch, records));
             Ok(all)
         });
@@ -51,7 +53,7 @@ fn definition(facts: &Facts<'_>, source: &SourceTopic) -> Result<NewTopic, Strin
     })
 }
 
-fn check_new_partitions(count: i32) -> Result<(), String> {
+pub(super) fn check_new_partitions(count: i32) -> Result<(), String> {
     match usize::try_from(count) {
         Ok(1..=RECORDS_PER_COMMAND_MAX) => Ok(()),
         _ => {
@@ -71,12 +73,14 @@ pub(super) fn grow(facts: &Facts<'_>, topic: &Topic, count: i32, rng: &mut Rng) 
     Ok(epochs::start_in(epochs::highest(topic), records))
 }
 
+/// Skips the operator's keys. The coordinator may have read the entry before they were set, or may run an older release.
 pub(super) fn configure(
     facts: &Facts<'_>,
     topic: &Topic,
+    entry: &MirroredTopic,
     values: &BTreeMap<String, Option<String>>,
 ) -> ItemResult {
-    let changes = values.iter().map(|(name, value)| {
+    let changes = values.iter().filter(|it| !entry.local_settings.contains(it.0)).map(|(name, value)| {
         let op = if value.is_some() { ConfigOp::Set } else { ConfigOp::Delete };
         ConfigChange { name: name.clone(), op, value: value.clone() }
     });

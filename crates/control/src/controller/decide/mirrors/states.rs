@@ -1,5 +1,6 @@
 //! The state machine of a mirrored topic.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::batch::{Batch, ItemResult, REASON_BYTES_MAX};
@@ -16,18 +17,29 @@ use crate::schema::mirror::{ABORTED_MAX, Failure, Mirror, MirroredTopic, Switch,
 use crate::telemetry::text::shortened;
 use crate::types::{Ms, Offset, Rng, TopicId};
 
-/// The first generation is a metadata offset, so it exceeds those of any earlier entry of the topic.
 pub(super) fn new_entry(
     facts: &Facts<'_>,
     mirror: &Mirror,
+    ids: (TopicId, Option<TopicId>),
+    state: TopicState,
+    now: Ms,
+) -> MirroredTopic {
+    entry_for(facts, (&mirror.name, &mirror.source_cluster_id), ids, state, now)
+}
+
+/// The first generation is a metadata offset, so it exceeds those of any earlier entry of the topic.
+pub(super) fn entry_for(
+    facts: &Facts<'_>,
+    (mirror, source_cluster_id): (&str, &str),
     (id, source_id): (TopicId, Option<TopicId>),
     state: TopicState,
     now: Ms,
 ) -> MirroredTopic {
     MirroredTopic {
         id,
-        mirror: mirror.name.clone(),
-        source_cluster_id: mirror.source_cluster_id.clone(),
+        mirror: mirror.to_owned(),
+        source_cluster_id: source_cluster_id.to_owned(),
+        restore: None,
         source_id: source_id.filter(|id| !id.is_nil()),
         state,
         generation: facts.next_offset,
@@ -37,6 +49,8 @@ pub(super) fn new_entry(
         deadline: None,
         failure: None,
         accepts_gap: false,
+        local_settings: BTreeSet::new(),
+        initial_ends: Vec::new(),
         switch: None,
         offsets: Vec::new(),
     }
@@ -52,6 +66,9 @@ pub(super) fn entry_in(
 }
 
 pub(super) fn wrong_state(entry: &MirroredTopic) -> String {
+    if entry.restore.is_some() {
+        return "The topic is being restored from a backup.".to_owned();
+    }
     format!("The topic is {} in mirror '{}'.", entry.state.name(), entry.mirror)
 }
 
@@ -150,7 +167,7 @@ fn act(
     Ok(topic_records(image, &next))
 }
 
-fn seal(
+pub(super) fn seal(
     image: &MetadataImage,
     topic: &Topic,
     entry: &MirroredTopic,
@@ -190,7 +207,9 @@ pub(super) fn change(
         (Grow(count), Mirroring | Forwarding | Draining | Paused) => {
             source_topics::grow(facts, topic, *count, rng)
         }
-        (Configure(values), state) if state.is_copy() => source_topics::configure(facts, topic, values),
+        (Configure(values), state) if state.is_copy() => {
+            source_topics::configure(facts, topic, entry, values)
+        }
         (RaiseEpochs(source_epoch), state) if state.is_copy() => {
             let raised = epochs::above(*source_epoch)?;
             Ok(epochs::jump(topic, &|epoch| if epoch > *source_epoch { epoch } else { raised }))
@@ -236,11 +255,17 @@ pub(in crate::controller::decide) fn after_restore(
     image: &MetadataImage,
     topic: &Topic,
     is_renamed: bool,
+    has_new_retention: bool,
     now: Ms,
 ) -> Vec<MetadataRecord> {
-    match image.mirror_entry(topic.id) {
+    // The restore of a backup continues where it was.
+    match image.mirror_entry(topic.id).filter(|entry| entry.restore.is_none()) {
         None => Vec::new(),
         Some(entry) if is_renamed && entry.state.is_copy() => seal(image, topic, entry, true, now),
-        Some(entry) => topic_records(image, &entry.suspended(now)),
+        Some(entry) => {
+            let mut next = entry.suspended(now);
+            next.local_settings.extend(has_new_retention.then(|| "retention.ms".to_owned()));
+            topic_records(image, &next)
+        }
     }
 }

@@ -109,7 +109,7 @@ pub(super) async fn topics(cx: &Context) -> Outcome<Reply> {
     let mut table = lag_table(&["Topic", "State"], cx.empty("The mirror has no topics."));
     for it in view.topics.iter().filter(|it| cx.matches(&[it.name.as_str()])) {
         let mut status = vec![state(it.topic.state.name())];
-        status.extend(it.errors().first().map(|error| Span::muted(error)));
+        status.extend([it.errors(), it.notes()].concat().first().map(|line| Span::muted(line)));
         table.push(with_lag(row![Span::topic(&it.name), status], it.lag()));
     }
     if let Some(sync) = &view.sync {
