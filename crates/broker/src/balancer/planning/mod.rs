@@ -240,7 +240,9 @@ impl Planner {
 
         let mut findings = start_moves(&model, &moves, proposals, foreign.is_none(), &mut steps);
         status.replacement_blocked = findings.blocked.remove(REPLACEMENT);
-        findings.is_balanced = balances && moves.running.is_empty() && steps.is_empty();
+        status.paused = status.paused.or_else(|| findings.blocked.remove(BALANCE_KEY));
+        findings.is_balanced =
+            balances && status.paused.is_none() && moves.running.is_empty() && steps.is_empty();
         findings.blocked.extend(status.paused.clone().map(|why| (BALANCE_KEY.to_owned(), why)));
         findings.blocked.extend(
             foreign.iter().flat_map(|why| demands.goals.keys().map(|key| (key.clone(), why.clone()))),
@@ -348,28 +350,26 @@ fn start_moves(
     }
     // Leaders move before data. They copy nothing, so they take no slot from the required moves.
     proposals.moves.sort_by_key(|it| it.reason != MoveReason::Leader);
-    let mut starts = Starts::new(model, &moves.running);
+    let (mut starts, mut blocked) = (Starts::new(model, &moves.running), BTreeMap::new());
     for proposal in &proposals.moves {
         match if may_start { starts.admit(proposal) } else { Admission::Waits } {
             Admission::Starts(started) => {
                 steps.started.push((started, model.states[proposal.index].1.partition_epoch))
             }
             Admission::Waits => {}
-            Admission::LacksSpace if proposal.goal != BALANCE_KEY => {
-                findings
-                    .blocked
-                    .entry(proposal.goal.clone())
-                    .or_insert_with(|| model.lacks_space(proposal.index));
+            // An even load is no reason to hold up a goal.
+            Admission::Blocked(_) if proposal.reason >= MoveReason::Spread => continue,
+            Admission::Blocked(why) => {
+                let goal = if proposal.reason == MoveReason::Replace { REPLACEMENT } else { &proposal.goal };
+                blocked.entry(goal.to_owned()).or_insert(why);
             }
-            Admission::LacksSpace if proposal.reason == MoveReason::Replace => {
-                findings
-                    .blocked
-                    .entry(REPLACEMENT.to_owned())
-                    .or_insert_with(|| model.lacks_space(proposal.index));
-            }
-            Admission::LacksSpace | Admission::Unsafe => continue,
         }
         model.add_work(findings.remaining.entry(proposal.goal.clone()).or_default(), proposal);
+    }
+    // While moves make progress, they may still remove the cause.
+    if steps.started.is_empty() && moves.running.iter().all(|it| it.stall.is_some()) {
+        blocked.append(&mut findings.blocked);
+        findings.blocked = blocked;
     }
     if !proposals.elections.is_empty() {
         findings.remaining.entry(BALANCE_KEY.to_owned()).or_default().leaders += proposals.elections.len();

@@ -48,6 +48,8 @@ pub(super) struct Proposals {
     pub(super) elections: Vec<usize>,
     /// For each goal, the first reason why a part of it is impossible.
     pub(super) obstacles: BTreeMap<String, String>,
+    /// The goals whose only obstacle is an offline partition.
+    pub(super) waiting_for_leaders: BTreeSet<String>,
 }
 
 impl<'a> Model<'a> {
@@ -185,18 +187,11 @@ impl<'a> Model<'a> {
                      `ottla topics alter --replication-factor`",
                     name()
                 ),
-                Obstacle::NoDiskSpace => self.lacks_space(index),
+                Obstacle::NoDiskSpace => self.lacks_space(index, self.facts.disk_limits.full),
             });
         }
-        for (index, (_, state)) in self.states.iter().enumerate().filter(|_| self.demands.requires_moves()) {
-            if state.leader == NO_LEADER {
-                self.block(&mut proposals, index, || {
-                    format!(
-                        "{} is offline, so it cannot be copied; start one of its replicas",
-                        self.name(index)
-                    )
-                });
-            }
+        if self.demands.requires_moves() {
+            self.block_offline(&mut proposals);
         }
         if scope == Scope::Balance {
             let planned: FastSet<usize> = proposals.moves.iter().map(|it| it.index).collect();
@@ -207,8 +202,7 @@ impl<'a> Model<'a> {
         proposals
     }
 
-    pub(super) fn lacks_space(&self, index: usize) -> String {
-        let percent = self.facts.disk_limits.full;
+    pub(super) fn lacks_space(&self, index: usize, percent: u64) -> String {
         format!(
             "{} would fill every possible disk above {percent}%; free disk space, add a broker or raise cluster.balance.disk.max.percent",
             self.name(index)
@@ -222,6 +216,25 @@ impl<'a> Model<'a> {
         let emptied = state.replicas.iter().filter(|id| self.demands.is_emptied(**id));
         let drains = emptied.map(|id| self.demands.leaving.get(id).map_or(REPLACEMENT, String::as_str));
         drains.chain(factor.map(|it| it.1.as_str()))
+    }
+
+    fn block_offline(&self, proposals: &mut Proposals) {
+        let mut by_goal = BTreeMap::<&str, (usize, usize)>::new();
+        for index in (0..self.states.len()).filter(|it| self.states[*it].1.leader == NO_LEADER) {
+            self.goals_of(index).for_each(|goal| by_goal.entry(goal).or_insert((index, 0)).1 += 1);
+        }
+        by_goal.retain(|goal, _| !proposals.obstacles.contains_key(*goal));
+        for (goal, (first, count)) in by_goal {
+            let subject = match count {
+                1 => format!("{} is offline, so it", self.name(first)),
+                _ => format!("{count} partitions, such as {}, are offline, so they", self.name(first)),
+            };
+            let why = format!(
+                "{subject} cannot be copied; start a replica, delete the topic, or accept the loss as in docs/runbooks/partition-offline.md"
+            );
+            proposals.obstacles.insert(goal.to_owned(), why);
+            proposals.waiting_for_leaders.insert(goal.to_owned());
+        }
     }
 
     fn block(&self, proposals: &mut Proposals, index: usize, why: impl Fn() -> String) {

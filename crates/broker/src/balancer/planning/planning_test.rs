@@ -75,10 +75,21 @@ impl Cluster {
     }
 
     fn register(&mut self, broker_id: NodeId, fenced: bool) {
+        self.register_in(broker_id, fenced, None);
+    }
+
+    fn register_in(&mut self, broker_id: NodeId, fenced: bool, rack: Option<&str>) {
         let features =
             vec![BrokerFeature { name: FEATURE.into(), min_supported_version: 0, max_supported_version: 1 }];
-        let broker_epoch = self.image.offset() + 1;
-        self.apply(RegisterBrokerRecord { broker_id, broker_epoch, features, fenced, ..Default::default() });
+        let (broker_epoch, rack) = (self.image.offset() + 1, rack.map(Into::into));
+        self.apply(RegisterBrokerRecord {
+            broker_id,
+            broker_epoch,
+            features,
+            fenced,
+            rack,
+            ..Default::default()
+        });
     }
 
     fn state(&mut self, objective: Objective) {
@@ -331,4 +342,65 @@ fn a_goal_to_balance_does_not_finish_while_a_broker_is_silent() {
     assert!(cluster.round(1).0.finished.is_empty());
     cluster.silent = None;
     assert_eq!(cluster.round(1).0.finished.len(), 1);
+}
+
+#[test]
+fn a_replica_that_lags_on_a_full_disk_moves_although_another_one_lags_too() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    for partition_id in 0..12 {
+        cluster.apply(PartitionChangeRecord {
+            partition_id,
+            topic_id: TOPIC_ID,
+            replicas: Some(vec![1, 2, 3]),
+            directories: Some(vec![Uuid::nil(); 3]),
+            isr: Some(vec![1]),
+            leader: 1,
+            ..PartitionChangeRecord::default()
+        });
+    }
+    cluster.other_files = BTreeMap::from([(2, 88 * GIB), (3, 88 * GIB)]);
+    cluster.state(Objective::Balance);
+    let (steps, _) = cluster.round(1);
+    assert_eq!((copies(&steps), steps.finished.len()), (vec![4; 4], 0));
+}
+
+#[test]
+fn racks_are_spanned_up_to_the_last_disk_limit() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    (1..=4).for_each(|id| cluster.register_in(id, false, Some(if id == 4 { "b" } else { "a" })));
+    cluster.other_files.insert(4, 77 * GIB);
+    cluster.state(Objective::Balance);
+    assert_eq!(copies(&cluster.round(1).0), [4; 4]);
+}
+
+#[test]
+fn a_disk_that_cannot_be_relieved_yet_holds_up_the_goal_and_says_why() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.other_files = BTreeMap::from([(1, 75 * GIB), (2, 70 * GIB), (3, 70 * GIB), (4, 80 * GIB)]);
+    cluster.deleting.insert(4, 80 * GIB);
+    cluster.state(Objective::Balance);
+    // The first round may change leaders.
+    cluster.round(1);
+    let (_, status) = cluster.round(1);
+    assert!(status.paused.is_some_and(|it| it.contains("file.delete.delay.ms")));
+    assert!(status.goals[0].blocked.is_some());
+}
+
+#[test]
+fn a_stall_names_a_throttle_of_kafkas_tools() {
+    let mut cluster = Cluster::new(BalanceMode::Off);
+    cluster.apply(config_record(
+        &ConfigResource::topic("t"),
+        "follower.replication.throttled.replicas",
+        Some("*"),
+    ));
+    cluster.apply(config_record(
+        &ConfigResource::cluster(),
+        "follower.replication.throttled.rate",
+        Some("1000"),
+    ));
+    cluster.state(Objective::Drain { broker: 3 });
+    (0..2).for_each(|_| _ = cluster.round(1));
+    let stall = cluster.round(10).1.moves[0].stall.clone();
+    assert!(stall.is_some_and(|it| it.contains("replication.throttled.replicas")));
 }

@@ -9,7 +9,7 @@ use super::traffic::Traffic;
 use super::{Facts, pause, status};
 use crate::balance_plan::Scope;
 use crate::controller::ApiError;
-use crate::controller::decide::balance::{new_goal, occupied_brokers};
+use crate::controller::decide::balance::{deleted_topic_on, new_goal, occupied_brokers};
 use crate::schema::balance::{BALANCE_KEY, BalanceMode, BalancePreview, Objective, PreviewMove};
 use crate::telemetry::text::id_list;
 use crate::types::{CollectBTree, ErrorCode, NodeId};
@@ -47,6 +47,13 @@ pub(super) fn preview(
     }
     let model = Model::new(facts, &demands, &occupied, traffic, running);
     let mut proposals = model.propose(if balances { Scope::Balance } else { Scope::Place });
+    // One lost partition must not keep the other partitions of a dead broker under-replicated.
+    for key in objectives.iter().filter(|it| it.leaving_broker().is_some()).map(Objective::key) {
+        if proposals.waiting_for_leaders.contains(&key) {
+            let why = proposals.obstacles.remove(&key).unwrap_or_default();
+            notes.push(format!("{}. The other partitions move meanwhile.", sentence(&why)));
+        }
+    }
     let obstacle = keys.iter().find_map(|key| proposals.obstacles.get(key));
     match (pause::silent_broker(facts), obstacle) {
         // The broker may just have started or failed, so the client tries again.
@@ -63,6 +70,13 @@ pub(super) fn preview(
             .map(|why| format!("{}. The moves start after it.", sentence(&why))),
     );
     notes.extend(cordon_notes(facts, &demands, objectives));
+    notes.extend(objectives.iter().filter_map(|objective| {
+        match objective {
+            Objective::Drain { broker } => deleted_topic_on(facts.image, *broker)
+                .map(|why| format!("{} before you remove the broker's disks.", sentence(&why))),
+            _ => None,
+        }
+    }));
     proposals.moves.retain(|it| keys.contains(&it.goal));
     let mut preview = BalancePreview { moves: Vec::new(), work: status::work(&model, &proposals), notes };
     for running in running.iter().filter(|it| keys.contains(&it.started.goal)) {

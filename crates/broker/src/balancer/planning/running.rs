@@ -7,7 +7,7 @@ use super::loads::Replica;
 use super::traffic::Traffic;
 use super::{Facts, Key};
 use crate::balance_plan::SMALL_REPLICA_BYTES;
-use crate::metadata::{NO_LEADER, Partition};
+use crate::metadata::{ConfigResource, NO_LEADER, Partition};
 use crate::schema::balance::StartedMove;
 use crate::types::{Ms, NodeId, Offset, uuid_from_base64};
 
@@ -197,6 +197,19 @@ fn outage(facts: &Facts<'_>, running: &RunningMove, partition: &Partition) -> Op
     (partition.leader == NO_LEADER).then(|| "the partition has no leader".to_owned())
 }
 
+/// True if the topic names throttled replicas, and a rate applies to them, as Kafka's tools often leave it.
+fn has_kafka_throttle(facts: &Facts<'_>, running: &RunningMove, destination: NodeId) -> bool {
+    let is_set = |resource: &ConfigResource, key: &str| {
+        facts.image.configs().of(resource).get(key).is_some_and(|value| !value.is_empty())
+    };
+    let topic = ConfigResource::topic(facts.topic_name(running.started.key()));
+    [("leader", running.source), ("follower", destination)].into_iter().any(|(side, broker)| {
+        let rate = format!("{side}.replication.throttled.rate");
+        is_set(&topic, &format!("{side}.replication.throttled.replicas"))
+            && [ConfigResource::broker(broker), ConfigResource::cluster()].iter().any(|it| is_set(it, &rate))
+    })
+}
+
 /// The most likely reason why a move makes no progress.
 fn slowness(facts: &Facts<'_>, running: &RunningMove, partition: &Partition, cap: Option<u64>) -> String {
     let started = &running.started;
@@ -215,6 +228,10 @@ fn slowness(facts: &Facts<'_>, running: &RunningMove, partition: &Partition, cap
         _ if copy.lag.is_none() => {
             format!("broker {} or broker {broker} does not report its log", running.source)
         }
+        _ if has_kafka_throttle(facts, running, broker) => format!(
+            "the copy on broker {broker} does not catch up, and the topic's *.replication.throttled.replicas limit it; \
+             delete those settings"
+        ),
         Some(cap) => format!(
             "the copy on broker {broker} does not catch up; all moves of a broker share the --throttle of {cap} \
              bytes/s, so run the command again with a higher one"

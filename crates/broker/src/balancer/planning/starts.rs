@@ -24,9 +24,8 @@ pub(super) enum Admission {
     Starts(StartedMove),
     /// Other moves have to end first.
     Waits,
-    LacksSpace,
-    /// A replica that stays is out of sync, so the move could not end.
-    Unsafe,
+    /// It cannot start now, for this reason.
+    Blocked(String),
 }
 
 pub(super) struct Starts<'a> {
@@ -80,8 +79,19 @@ impl<'a> Starts<'a> {
         let model = self.model;
         let ((key, state), bytes) = (model.states[proposal.index], model.partitions[proposal.index].bytes);
         let is_required = proposal.reason <= MoveReason::ReplicationFactor;
-        if !is_required && proposal.to.iter().any(|id| state.is_on(*id) && !state.isr.contains(id)) {
-            return Admission::Unsafe;
+        // A move may not end while a replica that stays is out of sync. One that takes a replica off a full disk adds to the ISR.
+        let lags = |id: &NodeId| state.is_on(*id) && !state.isr.contains(id);
+        let mut leaving = state
+            .replicas
+            .iter()
+            .filter(|id| !proposal.to.contains(id) || proposal.log_dir.is_some_and(|it| it.0 == **id));
+        if let Some(id) =
+            proposal.to.iter().find(|id| lags(id)).filter(|_| !is_required && !leaving.any(lags))
+        {
+            let name = model.name(proposal.index);
+            return Admission::Blocked(format!(
+                "{name} cannot move while its replica on broker {id} is not in the ISR"
+            ));
         }
         let (destinations, source) =
             (model.destinations(proposal), proposal.log_dir.map_or(state.leader, |it| it.0));
@@ -95,13 +105,18 @@ impl<'a> Starts<'a> {
             return Admission::Waits;
         }
         let limits = model.facts.disk_limits;
-        let percent_max = if is_required { limits.full } else { limits.fill };
+        let percent_max = if proposal.reason <= MoveReason::Racks { limits.full } else { limits.fill };
         let mut dirs = Vec::new();
         for &id in &destinations {
             match self.choose_dir(id, proposal, bytes, percent_max) {
                 Some(dir) => dirs.push((id, dir)),
-                None if self.frees_space(id) => return Admission::Waits,
-                None => return Admission::LacksSpace,
+                None if self.frees_space(id) => {
+                    let name = model.name(proposal.index);
+                    return Admission::Blocked(format!(
+                        "{name} needs the space of files that broker {id} deletes after file.delete.delay.ms"
+                    ));
+                }
+                None => return Admission::Blocked(model.lacks_space(proposal.index, percent_max)),
             }
         }
         let mut log_dirs = BTreeMap::new();

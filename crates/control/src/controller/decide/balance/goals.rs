@@ -165,15 +165,18 @@ pub fn goal_state(image: &MetadataImage, occupied: &BTreeSet<NodeId>, goal: &Goa
     let Objective::Decommission { broker, ignores_deleted_topics: false } = goal.objective else {
         return GoalState::Reached;
     };
-    // Reassignments do not move the logs of deleted topics.
+    deleted_topic_on(image, broker).map_or(GoalState::Reached, GoalState::Blocked)
+}
+
+/// Says, as a clause, that a broker has a log which no reassignment moves.
+pub fn deleted_topic_on(image: &MetadataImage, broker: NodeId) -> Option<String> {
     let is_on_broker = |topic: &crate::metadata::deleted_topics::DeletedTopic| {
         topic.state(image).is_none_or(|it| it.partitions.iter().any(|it| it.replicas.contains(&broker)))
     };
-    match image.deleted_topics().find(is_on_broker).filter(|_| image.brokers().get(broker).is_some()) {
-        Some(topic) => GoalState::Blocked(format!(
-            "the deleted topic {} can still be restored, and has a replica on broker {broker}; restore or purge it",
-            topic.name
-        )),
-        None => GoalState::Reached,
-    }
+    let topic =
+        image.deleted_topics().find(is_on_broker).filter(|_| image.brokers().get(broker).is_some())?;
+    Some(format!(
+        "the deleted topic {} can still be restored, and has a replica on broker {broker}; restore or purge it",
+        topic.name
+    ))
 }

@@ -6,7 +6,9 @@ mod goals;
 mod round;
 
 pub(super) use goals::on_operator_reassignment;
-pub use goals::{CORDON_KEY, GoalState, goal_state, new_goal, occupied_brokers, operator_reassignment};
+pub use goals::{
+    CORDON_KEY, GoalState, deleted_topic_on, goal_state, new_goal, occupied_brokers, operator_reassignment,
+};
 
 use super::Facts;
 use crate::controller::command::ApiError;

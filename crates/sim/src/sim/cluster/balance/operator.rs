@@ -130,10 +130,12 @@ impl<'a> Operator<'a> {
         Box::pin(self.finish()).await
     }
 
-    /// True if each replica is in the ISR, unless it is being added or is on the dead broker.
+    /// True if each replica is in the ISR, unless it is being added or is on the dead broker. That broker must be fenced, or a
+    /// controlled shutdown could leave it as the only member of an ISR.
     pub(super) fn is_in_sync(&self, image: &MetadataImage) -> bool {
-        partitions(image)
-            .all(|it| origin(it).iter().all(|node| it.isr.contains(node) || self.dead == Some(*node)))
+        self.dead.is_none_or(|broker| !image.is_active(broker))
+            && partitions(image)
+                .all(|it| origin(it).iter().all(|node| it.isr.contains(node) || self.dead == Some(*node)))
     }
 
     async fn wait_until_in_sync(&self) -> Result<(), String> {
