@@ -2,11 +2,12 @@
 import collections
 import json
 import signal
+import subprocess
 
 import pytest
 
 from rig.admin import create_coordinator_topics, create_topics
-from rig.cli import LARGE, cli, moving, online, partitions, reassignments, replicas, result, run
+from rig.cli import LARGE, cli, command, moving, online, partitions, reassignments, replicas, result, run
 from rig.cluster import Cluster
 from rig.load import Load, consume, fill
 from rig.mirroring import AUTHORIZER
@@ -205,6 +206,46 @@ def test_the_replicas_of_a_dead_broker_are_replaced_only_after_the_opt_in(new_cl
     cli(node, "configs set --broker-defaults cluster.balance.replace.after.ms=1000")
     until("its replicas are replaced", lambda: [sorted(it["isr"]) + sorted(it["replicas"]) for it in partitions(node, "t")] == [[1, 2, 1, 2]] * 2)
     assert cli(node, "consume t --until-end").stdout == "a\nb\n"
+
+
+def test_a_lost_partition_holds_up_only_the_end_of_a_decommission(new_cluster):
+    cluster = new_cluster("balancer-lost", controllers=1, properties=QUICK)
+    node = cluster.node(1)
+    create_topics(cluster, "t", assignment=[[3, 1]], config={"min.insync.replicas": "1"})
+    create_topics(cluster, "lost", assignment=[[3]])
+    cluster.node(3).kill()
+    until("broker 3 is fenced", lambda: online(node) == [1, 2])
+    assert "lost-0 is offline" in cli(node, "cluster decommission 3 --detach --yes").stderr
+    until("the other partition is repaired", lambda: sorted(replicas(node, "t")[0]) == [1, 2])
+    until("the goal names the partition", lambda: "lost-0 is offline" in (status(node)["goals"][0]["blocked"] or ""))
+    cli(node, "reassign start lost --partition 0 --replicas 2 --yes")
+    cli(node, "cluster elect --unclean lost --partition 0 --yes")
+    until("the goal is reached", lambda: not status(node)["goals"])
+    assert replicas(node, "lost") == [[2]]
+
+
+def test_a_drain_names_a_deleted_topic_that_it_cannot_move(pair):
+    node = pair.node(1)
+    create_topics(pair, "gone", assignment=[[2]], config={"deletion.grace.ms": "600000"})
+    cli(node, "topics delete gone --yes")
+    assert "deleted topic gone can still be restored" in cli(node, "cluster drain 2 --dry-run").stderr
+
+
+def test_a_tenant_sees_the_replication_factor_of_a_moving_topic(new_cluster, tmp_path):
+    settings = QUICK | AUTHORIZER | {"super.users": None, "allow.everyone.if.no.acl.found": "true"}
+    cluster = new_cluster("balancer-tenant", controllers=1, properties=settings)
+    node, file = cluster.node(1), tmp_path / "topics.yaml"
+    create_topics(cluster, "t", assignment=[[2, 1]])
+    cli(cluster, "produce t", stdin=LARGE)
+    cli(node, SLOW_DRAIN + " --detach")
+    until("the move runs", lambda: len(replicas(node, "t")[0]) == 3)
+    acls = "--add --allow-principal User:ANONYMOUS --operation ClusterAction --cluster"
+    run(["kafka-acls", "--bootstrap-server", node.bootstrap, *acls.split()])
+    until("the cluster is closed to the user", lambda: subprocess.run(command(node, "reassign list"), capture_output=True).returncode)
+    assert "needs Alter on the cluster" in cli(node, "cluster balance --cancel --yes", status=1).stderr
+    file.write_text("topics:\n  - {name: t, replicationFactor: 2}\n")
+    assert "Nothing to change" in cli(node, f"apply {file}").stdout
+    assert len(replicas(node, "t")[0]) == 3
 
 
 def test_apply_changes_replication_factors(pair, tmp_path):

@@ -9,7 +9,7 @@ use crate::schema::balance::{
     BalanceCommand, BalanceCommandResult, BalancePreview, BalanceQuery, BalanceStatus, Objective,
 };
 use crate::schema::messages::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
-use crate::types::Offset;
+use crate::types::{ErrorCode, Offset};
 
 /// False if the bootstrap server is Apache Kafka or an older release. A closed connection would not prove that.
 pub async fn is_served(client: &AdminClient) -> Result<bool, AdminError> {
@@ -21,12 +21,12 @@ pub async fn is_served(client: &AdminClient) -> Result<bool, AdminError> {
 /// A status that includes `metadata_offset`, or any recent one for -1.
 pub async fn status(client: &AdminClient, metadata_offset: Offset) -> Result<BalanceStatus, AdminError> {
     let query = BalanceQuery::Status { metadata_offset };
-    call(client, &DescribeBalanceRequest::new(&query, client.timeout_ms())).await
+    call(client, &DescribeBalanceRequest::new(&query, client.timeout_ms()), "Describe").await
 }
 
 pub async fn preview(client: &AdminClient, objectives: &[Objective]) -> Result<BalancePreview, AdminError> {
     let query = BalanceQuery::Preview { objectives: objectives.to_vec() };
-    call(client, &DescribeBalanceRequest::new(&query, client.timeout_ms())).await
+    call(client, &DescribeBalanceRequest::new(&query, client.timeout_ms()), "Describe").await
 }
 
 pub async fn state(
@@ -35,7 +35,7 @@ pub async fn state(
     throttle: Option<u64>,
 ) -> Result<BalanceCommandResult, AdminError> {
     let command = BalanceCommand::State { objectives: objectives.to_vec(), throttle };
-    call(client, &AlterBalanceRequest::new(&command, client.timeout_ms())).await
+    call(client, &AlterBalanceRequest::new(&command, client.timeout_ms()), "Alter").await
 }
 
 /// Cancels all goals if `objectives` is empty.
@@ -44,16 +44,22 @@ pub async fn cancel(
     objectives: &[Objective],
 ) -> Result<BalanceCommandResult, AdminError> {
     let command = BalanceCommand::Cancel { objectives: objectives.to_vec() };
-    call(client, &AlterBalanceRequest::new(&command, client.timeout_ms())).await
+    call(client, &AlterBalanceRequest::new(&command, client.timeout_ms()), "Alter").await
 }
 
 async fn call<T: DeserializeOwned>(
     client: &AdminClient,
     request: &impl Request<Response = BalanceResponse>,
+    permission: &str,
 ) -> Result<T, AdminError> {
     let attempt = async || {
         let response = client.call_private(Target::Any, request).await?;
-        response.result().map_err(|(code, message)| KafkaError::new(code, message).into())
+        response.result().map_err(|(code, message)| match code {
+            ErrorCode::ClusterAuthorizationFailed => {
+                KafkaError::new(code, format!("This needs {permission} on the cluster")).into()
+            }
+            _ => KafkaError::new(code, message).into(),
+        })
     };
     client.retrying(attempt).await
 }

@@ -153,12 +153,18 @@ pub async fn eligible_leaders(
     Ok(found)
 }
 
-/// The replicas that ongoing reassignments add to and remove from partitions. The map is empty if the user may not list them.
+/// With this tag in ListPartitionReassignments, a user without `Describe` on the cluster gets the topics that it may describe.
+pub const OWN_REASSIGNMENTS_TAG: i32 = 10_000;
+
+/// The replicas that ongoing reassignments add to and remove from partitions. The map is empty if the user may not list them, which
+/// only Kafka and older releases require.
 pub async fn moving_replicas(
     client: &AdminClient,
 ) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
-    let request =
-        ListPartitionReassignmentsRequest::default().with_topics(None).with_timeout_ms(client.timeout_ms());
+    let request = ListPartitionReassignmentsRequest::default()
+        .with_topics(None)
+        .with_timeout_ms(client.timeout_ms())
+        .with_unknown_tagged_field(OWN_REASSIGNMENTS_TAG, bytes::Bytes::new());
     let response = client.call(Target::Any, 0..=0, &request).await?;
     if response.error_code != ErrorCode::ClusterAuthorizationFailed.code() {
         KafkaError::check(response.error_code, response.error_message.as_deref())?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kafka_protocol::messages::BrokerId;
 
 use super::wire_name;
+use crate::admin::topics::OWN_REASSIGNMENTS_TAG;
 use crate::api::controller_gate::{require_cluster, wait_of};
 use crate::api::errors::code_and_message;
 use crate::api::forwarding::Forwardable;
@@ -19,7 +20,7 @@ use crate::schema::api::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::schema::api::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, Resource};
 use crate::types::{CollectBTree, NodeId, PartitionIndex};
 
 /// Key 46.
@@ -35,7 +36,10 @@ impl Api for ListPartitionReassignments {
         cx: &RequestContext,
         request: ListPartitionReassignmentsRequest,
     ) -> ListPartitionReassignmentsResponse {
-        if let Err(error) = require_cluster(cx, Operation::Describe) {
+        // The balancer moves a tenant's topics at any time, and the metadata alone then shows too many replicas.
+        let is_tenant = request.unknown_tagged_fields.contains_key(&OWN_REASSIGNMENTS_TAG)
+            && !cx.is_allowed(Operation::Describe, Resource::Cluster);
+        if !is_tenant && let Err(error) = require_cluster(cx, Operation::Describe) {
             return request.error_response(cx.version, &error);
         }
         let image = cx.broker.image();
@@ -44,12 +48,13 @@ impl Api for ListPartitionReassignments {
                 .into_iter()
                 .map(|topic| (topic.name.0, topic.partition_indexes.into_iter().collect_btree()))
         });
-        let topics = match wanted {
+        let mut topics = match wanted {
             None => all(&image),
             Some(wanted) => wanted
                 .filter_map(|(name, indexes)| ongoing(image.topics().get(&name)?, Some(&indexes)))
                 .collect(),
         };
+        topics.retain(|it| !is_tenant || cx.is_allowed(Operation::Describe, Resource::Topic(&it.name)));
         ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics)
     }
 }
