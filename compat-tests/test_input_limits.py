@@ -507,6 +507,8 @@ RPCS = [
                   125_000 - 3, "125000 JSON arrays and objects")
       for name, key, verb in [("AlterBalance", 10060, "cancel"), ("DescribeBalance", 10061, "preview")]),
     filled("CollectLoad", 10062, "tags", lambda *_: bytes(9) + wire.unsigned(120_000) + b"".join(wire.unsigned(it) + b"\0" for it in range(120_000))),
+    mirror_call("AlterRestore", 10070, "ids", lambda n: '{"Change":[{"Seal":[' + listed(f'"{TOPIC_ID}"', n) + "]},true]}", 500_000 - 4, "500000 JSON values"),
+    filled("RestoreLogs", 10071, "batches", lambda _, size: struct.pack(">i", 1000) + b"\2" + UUID + bytes(20) + b"\2" + small_batches(size) + bytes(2)),
 ]
 INPUTS = [*REGISTRY, *CONSOLE, *RPCS]
 

@@ -36,7 +36,7 @@ pub const OPERATIONS: Names = Names(&[
 ]);
 
 impl Names {
-    pub(crate) fn name(&self, code: i8) -> &'static str {
+    pub fn name(&self, code: i8) -> &'static str {
         usize::try_from(code).ok().and_then(|code| self.0.get(code)).unwrap_or(&self.0[0])
     }
 
@@ -119,7 +119,9 @@ pub async fn list(client: &AdminClient, patterns: &[Pattern]) -> Result<BTreeSet
             .with_pattern_type_filter(PATTERN_TYPES.code(it.pattern_type))
     };
     let mut acls = BTreeSet::new();
-    for request in patterns.iter().map(narrowed).chain(patterns.is_empty().then(|| any.clone())) {
+    let requests: Vec<_> =
+        patterns.iter().map(narrowed).chain(patterns.is_empty().then(|| any.clone())).collect();
+    for request in requests {
         acls.extend(listed(client.call(Target::Any, 1..=3, &request).await?)?);
     }
     Ok(acls)

@@ -181,7 +181,7 @@ impl AdminClient {
     }
 
     /// The timeout of one operation, for the `timeout_ms` fields of requests.
-    pub(crate) fn timeout_ms(&self) -> i32 {
+    pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
@@ -226,7 +226,7 @@ impl AdminClient {
     }
 
     /// Sends a private RPC. It is not retried. ApiVersions does not list these, and a node that lacks one closes the connection.
-    pub(crate) async fn call_private<R: Request>(
+    pub async fn call_private<R: Request>(
         &self,
         target: Target,
         request: &R,

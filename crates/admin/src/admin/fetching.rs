@@ -33,41 +33,43 @@ pub(super) async fn list_offsets(
     if partitions.is_empty() {
         return Ok(Positions::new());
     }
+    client.retrying(async || try_list_offsets(client, partitions, timestamp, read_committed).await).await
+}
+
+/// One attempt of [`list_offsets`]. Unlike that, its future is `Send`.
+pub(super) async fn try_list_offsets(
+    client: &AdminClient,
+    partitions: &[TopicPartition],
+    timestamp: Ms,
+    read_committed: bool,
+) -> Result<Positions, AdminError> {
     let topics: Vec<_> =
         by_topic(partitions.iter().map(|it| (it, ()))).map(|(name, _)| name.to_string()).collect();
-    let offsets = client.retrying(async || {
-        let leaders = Leaders::fetch(client, Some(&topics), false).await?;
-        let (mut by_leader, mut offsets) = (BTreeMap::<NodeId, Vec<_>>::new(), Positions::new());
-        for partition in partitions {
-            let item = ListOffsetsPartition {
-                partition_index: partition.partition,
-                timestamp,
-                ..Default::default()
-            };
-            by_leader.entry(leaders.of(partition)?).or_default().push((partition, item));
-        }
-        for (leader, items) in by_leader {
-            let led = partitions_of(&items);
-            let request = ListOffsetsRequest {
-                replica_id: (-1).into(),
-                isolation_level: read_committed.into(),
-                topics: by_topic(items)
-                    .map(|(name, partitions)| ListOffsetsTopic { name, partitions })
-                    .collect(),
-                ..Default::default()
-            };
-            let call = client.call(Target::Broker(leader), 2..=7, &request);
-            for topic in while_leader(client, leader, &led, call).await?.topics {
-                for result in topic.partitions {
-                    let partition = TopicPartition::new(topic.name.as_str(), result.partition_index);
-                    check_partition(&partition, result.error_code, None)?;
-                    offsets.insert(partition, result.offset);
-                }
+    let leaders = Leaders::fetch(client, Some(&topics), false).await?;
+    let (mut by_leader, mut offsets) = (BTreeMap::<NodeId, Vec<_>>::new(), Positions::new());
+    for partition in partitions {
+        let item =
+            ListOffsetsPartition { partition_index: partition.partition, timestamp, ..Default::default() };
+        by_leader.entry(leaders.of(partition)?).or_default().push((partition, item));
+    }
+    for (leader, items) in by_leader {
+        let led = partitions_of(&items);
+        let request = ListOffsetsRequest {
+            replica_id: (-1).into(),
+            isolation_level: read_committed.into(),
+            topics: by_topic(items).map(|(name, partitions)| ListOffsetsTopic { name, partitions }).collect(),
+            ..Default::default()
+        };
+        let call = client.call(Target::Broker(leader), 2..=7, &request);
+        for topic in while_leader(client, leader, &led, call).await?.topics {
+            for result in topic.partitions {
+                let partition = TopicPartition::new(topic.name.as_str(), result.partition_index);
+                check_partition(&partition, result.error_code, None)?;
+                offsets.insert(partition, result.offset);
             }
         }
-        Ok(offsets)
-    });
-    offsets.await
+    }
+    Ok(offsets)
 }
 
 #[derive(Clone, Copy)]

@@ -20,6 +20,7 @@ macro_rules! runbooks {
 
 pub static RUNBOOKS: &[Runbook] = runbooks![
     "README",
+    "backup-failing",
     "controller-addresses-changed",
     "controller-disk-lost",
     "controller-log-corrupt",
@@ -49,6 +50,7 @@ pub static RUNBOOKS: &[Runbook] = runbooks![
     "remote-storage-unavailable",
     "replica-move-interrupted",
     "restore-stray-log",
+    "restore-unfinished",
     "schemas-unavailable",
     "site-lost",
     "stray-remote-segments",

@@ -21,6 +21,7 @@ use crate::controller::remote::envelope::{self, ClientRequest};
 use crate::schema::api;
 use crate::schema::messages::balance::AlterBalanceRequest;
 use crate::schema::messages::mirror::AlterMirrorRequest;
+use crate::schema::messages::restore::AlterRestoreRequest;
 use crate::schema::messages::restore_topic::RestoreTopicRequest;
 use crate::types::ErrorCode;
 use crate::wire::guard;
@@ -114,6 +115,7 @@ static ROUTES: &[Route] = &[
     route_of::<RestoreTopicRequest>(),
     route_of::<AlterMirrorRequest>(),
     route_of::<AlterBalanceRequest>(),
+    route_of::<AlterRestoreRequest>(),
 ];
 
 /// The broker handles some resources of these APIs itself, and their handlers pass the rest to [`forward_part`].

@@ -207,6 +207,8 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::balance::AlterBalance>(),
     entry::<operations::balance::DescribeBalance>(),
     entry::<operations::balance::CollectLoad>(),
+    entry::<operations::restore_backup::AlterRestore>(),
+    entry::<operations::restore_backup::RestoreLogs>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -384,6 +386,7 @@ mod tests {
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY
                 | operations::balance::AlterBalance::KEY
+                | operations::restore_backup::AlterRestore::KEY
                 | operations::alter_mirror::AlterMirror::KEY => On::Both,
                 _ => On::Broker,
             };

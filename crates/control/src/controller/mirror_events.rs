@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::metadata::mirrors::MirrorKey;
 use crate::metadata::{MetadataDelta, MetadataImage};
+use crate::schema::mirror::TopicState;
+use crate::schema::restore::RESTORE_MIRROR;
 use crate::telemetry::text::{counted, escaped};
 
 pub(super) fn log(delta: &MetadataDelta, image: &MetadataImage) {
@@ -16,7 +18,7 @@ pub(super) fn log(delta: &MetadataDelta, image: &MetadataImage) {
                 let entry = image.mirror_entry(id).filter(|new| Some(new.state) != old_state);
                 if let Some((entry, topic)) = entry.zip(image.topics().get_by_id(id)) {
                     by_state
-                        .entry((&entry.mirror, entry.state.name()))
+                        .entry((&entry.mirror, entry.state))
                         .or_default()
                         .push((&topic.name, &entry.failure));
                 }
@@ -34,10 +36,22 @@ pub(super) fn log(delta: &MetadataDelta, image: &MetadataImage) {
             count => format!("{}, such as {first},", counted(count, "topic")),
         };
         match failure {
-            Some(failure) => {
-                tracing::warn!("Mirror {mirror} changed {topics} to {state}: {}", escaped(&failure.message))
+            _ if mirror == RESTORE_MIRROR => {
+                let verb = match state {
+                    TopicState::Stopped => "Finished",
+                    TopicState::Sealing => "Sealing",
+                    _ => "Began",
+                };
+                tracing::info!("{verb} the restore of {topics} from a backup");
             }
-            None => tracing::info!("Mirror {mirror} changed {topics} to {state}"),
+            Some(failure) => {
+                tracing::warn!(
+                    "Mirror {mirror} changed {topics} to {}: {}",
+                    state.name(),
+                    escaped(&failure.message)
+                )
+            }
+            None => tracing::info!("Mirror {mirror} changed {topics} to {}", state.name()),
         }
     }
 }

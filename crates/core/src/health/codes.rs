@@ -172,6 +172,9 @@ codes! {
     MirrorIncomplete = "MIRROR_INCOMPLETE", Warning, Some("mirror-incomplete"),
         "Mirrors select topics or groups that they do not copy",
         "Resolve the cause, or exclude them with `ottla mirror alter`.";
+    RestoreUnfinished = "RESTORE_UNFINISHED", Warning, Some("restore-unfinished"),
+        "Topics are read-only, because their restore from a backup has not finished",
+        "Unless `ottla backup restore` is still running, run the same command again, or delete the topics.";
     ResourceShortage = "RESOURCE_SHORTAGE", Warning, Some("too-many-open-files"),
         "Nodes ran out of file descriptors, threads or memory in the last minute",
         "Raise the limit.";

@@ -52,6 +52,8 @@ pub struct NodeReport {
     pub has_controller: bool,
     /// The broker serves the RPCs of the balancer.
     pub serves_balancing: bool,
+    /// Every registered node serves the RPCs that restore a backup.
+    pub serves_restore: bool,
     /// The caller lacks the permission for the fields below.
     pub is_denied: bool,
     pub metadata: Option<MetadataProblems>,

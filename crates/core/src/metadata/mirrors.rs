@@ -149,7 +149,7 @@ impl MetadataImage {
         !self.mirrors.by_name.is_empty()
     }
 
-    /// True from the creation of the first mirror until the state is purged.
+    /// True from the first mirror or restore of a backup until the state is purged.
     #[doc(hidden)]
     pub fn has_mirroring_state(&self) -> bool {
         self.features.level(FEATURE) > 0
@@ -181,16 +181,28 @@ impl MetadataImage {
         Some(SourceAccess { bootstrap_servers, config: from_json(json.as_bytes()).ok()? })
     }
 
-    /// The entry of an existing topic.
+    /// The entry of an existing topic, which is a copy of another cluster's topic or of a backup.
     #[doc(hidden)]
-    pub fn mirrored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
+    pub fn copied_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
         self.mirror_entry(id).filter(|_| self.topics.get_by_id(id).is_some()).cloned()
     }
 
-    /// The entries of the existing topics, in the order of their ids.
+    /// The entry of an existing topic that a mirror copies or has copied.
+    #[doc(hidden)]
+    pub fn mirrored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
+        self.copied_topic(id).filter(|entry| entry.restore.is_none())
+    }
+
+    /// The entry of an existing topic that is or was restored from a backup.
+    #[doc(hidden)]
+    pub fn restored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
+        self.copied_topic(id).filter(|entry| entry.restore.is_some())
+    }
+
+    /// The entries of the existing mirrored topics, in the order of their ids.
     #[doc(hidden)]
     pub fn mirrored_topics(&self) -> impl Iterator<Item = Arc<MirroredTopic>> {
-        self.mirror_entries().filter(|entry| self.topics.get_by_id(entry.id).is_some()).cloned()
+        self.mirror_entries().filter_map(|entry| self.mirrored_topic(entry.id))
     }
 
     /// The entry of a topic that exists or can be restored.

@@ -16,11 +16,15 @@ pub const SCHEMA_VALIDATION: &str = "ottla.schema.validation.version";
 /// Brokers that confirm a reassignment before the controller removes replicas register with this feature. Its level stays 0.
 pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.version";
 
+/// Nodes that can restore topics from a backup register with this feature. Its level stays 0.
+pub const BACKUP_RESTORE: &str = "ottla.restore.version";
+
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 5] = [
+pub const PRIVATE_FEATURES: [&str; 6] = [
     balance::FEATURE,
     mirrors::FEATURE,
     REASSIGNMENT_CONFIRMATION,
+    BACKUP_RESTORE,
     SCHEMA_VALIDATION,
     deleted_topics::FEATURE,
 ];

@@ -34,6 +34,7 @@ pub mod quorum;
 pub mod remote_log;
 pub mod requests;
 pub mod responses;
+pub mod restore;
 pub mod share_state;
 pub mod transactions;
 

@@ -101,6 +101,8 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_060, "AlterBalance"),
     private(10_061, "DescribeBalance"),
     private(10_062, "CollectLoad"),
+    private(10_070, "AlterRestore"),
+    private(10_071, "RestoreLogs"),
 ];
 
 macro_rules! apis {

@@ -184,7 +184,8 @@ fn sync_if_due(partition: &Arc<Partition>, now: Ms) {
 
 fn enforce_retention(partition: &Arc<Partition>, now: Ms) {
     let high_watermark = partition.high_watermark();
-    if !TieredPartition::new(partition).has_remote_retention() {
+    let is_held = partition.lock().mirroring().is_being_restored();
+    if !is_held && !TieredPartition::new(partition).has_remote_retention() {
         with_log(partition, |log| log.delete_old_segments(now, high_watermark).map(drop));
     }
     IndexRebuilder::new(partition).look_for_lost_index();

@@ -83,6 +83,8 @@ pub use log_dirs::assignment_queue::AssignReplicasToDirs;
 #[doc(hidden)]
 pub use log_dirs::usage::{DirUsage, ReplicaUsage};
 pub use manager::{ReplicaManager, TopicReplicas};
+#[doc(hidden)]
+pub use mirroring::restore::restore_logs;
 pub use partition::{
     Acks, Append, AppendError, Appended, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read,
     TxnBegin, TxnEnd, Verification,

@@ -90,7 +90,7 @@ impl ReplicaManager {
         self.update_kept_logs(image, delta, &deleted.collect::<Vec<_>>());
         // A topic becomes read-only before its roles change, and writable only after that.
         let is_read_only =
-            |id: &TopicId| image.mirrored_topic(*id).is_some_and(|it| it.state != TopicState::Stopped);
+            |id: &TopicId| image.copied_topic(*id).is_some_and(|it| it.state != TopicState::Stopped);
         let (read_only, writable): (Vec<_>, Vec<_>) = delta.mirrored_topics_changed().partition(is_read_only);
         self.update_mirroring(image, &read_only);
         self.raise_min_isr(image, delta);
@@ -191,7 +191,7 @@ impl ReplicaManager {
     fn update_mirroring(&self, image: &Arc<MetadataImage>, topics: &[TopicId]) {
         for topic in topics.iter().filter_map(|id| self.topic_by_id(*id)) {
             let is_read_only =
-                image.mirrored_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped);
+                image.copied_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped);
             for partition in topic.iter() {
                 let (image, stops_writes) =
                     (Arc::clone(image), is_read_only && partition.mirrored().is_none());

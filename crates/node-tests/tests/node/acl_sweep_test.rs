@@ -6,6 +6,8 @@ mod balance;
 mod mirrors;
 #[path = "acl_sweep_requests_test.rs"]
 mod requests;
+#[path = "acl_sweep_restore_test.rs"]
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -283,7 +285,7 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
             PRIVATE.iter().filter(|entry| matches!(entry.on, On::InterBroker | On::Controller));
         let private = between_nodes
             .map(|entry| entry.key)
-            .chain([10_023, 10_027, 10_040, 10_041, 10_042, 10_044, 10_045, 10_060, 10_061]);
+            .chain([10_023, 10_027, 10_040, 10_041, 10_042, 10_044, 10_045, 10_060, 10_061, 10_070, 10_071]);
         let of_cluster = of_cluster.into_iter().chain(80..=87).chain([94]).chain(private);
         assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
         assert!(

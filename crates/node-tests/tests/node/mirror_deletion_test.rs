@@ -201,7 +201,7 @@ fn a_recreated_topic_gives_the_old_copy_no_offset_and_shows_in_health() {
         let view = mirrors::describe_one(&target.admin, "dr", None).await.unwrap();
         assert!(view.not_copied()[0].contains("an earlier topic"));
         let findings = Diagnosis::of_mirrors(&[view], target.admin.now()).findings();
-        assert_eq!(Vec::from_iter(findings.iter().map(|it| it.code)), [Code::MirrorIncomplete]);
+        assert_eq!(Vec::from_iter(findings.iter().map(|it| it.code)), [Code::MirrorIncomplete.info().name]);
     });
 }
 

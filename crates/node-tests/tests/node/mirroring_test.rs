@@ -387,6 +387,9 @@ mod failback;
 #[path = "mirror_groups_test.rs"]
 mod groups;
 
+#[path = "restore_test.rs"]
+mod restore;
+
 #[path = "mirror_switch_test.rs"]
 mod switch;
 

@@ -16,9 +16,10 @@ const APPLICATION_TRAFFIC: &str = "AddOffsetsToTxn AddPartitionsToTxn ConsumerGr
 /// These end in an `authentication` event.
 const LOGIN: &str = "SaslAuthenticate SaslHandshake";
 /// These can change something without an administrative grant, so the given code writes a `change` event.
-const WITH_CHANGE_EVENTS: [(&str, &str); 9] = [
+const WITH_CHANGE_EVENTS: [(&str, &str); 10] = [
     ("AlterBalance", include_str!("../operations/balance.rs")),
     ("AlterMirror", include_str!("../operations/alter_mirror.rs")),
+    ("AlterRestore", include_str!("../operations/restore_backup.rs")),
     ("AlterShareGroupOffsets", include_str!("../share/offsets.rs")),
     ("ControlGroup", include_str!("../operations/control_group.rs")),
     (

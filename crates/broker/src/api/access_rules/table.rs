@@ -224,7 +224,13 @@ pub(super) const RULES: &[AccessRule] = &[
         ],
     ),
     rule(api::AlterPartitionReassignmentsRequest::KEY, &[check(Alter, Cluster, Whole)]),
-    rule(api::ListPartitionReassignmentsRequest::KEY, &[check(Describe, Cluster, Whole)]),
+    rule(
+        api::ListPartitionReassignmentsRequest::KEY,
+        &[
+            check(Describe, Cluster, Whole),
+            check(Describe, Topic, Omitted).when("`ottla apply` and `export` without that right"),
+        ],
+    ),
     rule(api::OffsetDeleteRequest::KEY, &[check(Delete, Group, Whole), check(Read, Topic, Each)]),
     rule(api::DescribeClientQuotasRequest::KEY, &[check(DescribeConfigs, Cluster, Whole)]),
     rule(api::AlterClientQuotasRequest::KEY, &[check(AlterConfigs, Cluster, Whole)]),
@@ -450,4 +456,18 @@ pub(super) const RULES: &[AccessRule] = &[
         &[check(ClusterAction, Cluster, Next), check(Describe, Cluster, Whole)],
     ),
     nodes_only!(messages::balance::CollectLoadRequest),
+    rule(
+        messages::restore::AlterRestoreRequest::KEY,
+        &[
+            check(Alter, Cluster, Whole),
+            check(Describe, Topic, Omitted).when("listing the topics"),
+            check(Create, Cluster, Next).when("beginning a restore"),
+            check(Create, Topic, Whole).when("beginning a restore"),
+            check(Write, Topic, Whole).when("for each topic of a change"),
+        ],
+    ),
+    rule(
+        messages::restore::RestoreLogsRequest::KEY,
+        &[check(Alter, Cluster, Whole), check(Write, Topic, Each)],
+    ),
 ];

@@ -7,12 +7,14 @@ use futures_util::future::join3;
 
 use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery, balance_conditions};
+use crate::admin::text::duration;
 use crate::api::operations::describe_mirrors::hide_denied_names;
 use crate::api::stats::RequestStats;
 use crate::api::{Broker, RequestContext, Services};
 use crate::config::Layers;
+use crate::metadata::supported::BACKUP_RESTORE;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
-use crate::schema::mirror::BrokerMirrorReport;
+use crate::schema::mirror::{BrokerMirrorReport, TopicState};
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
 use crate::types::{CollectBTree, Ms};
@@ -25,7 +27,8 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
         || cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
     // A caller that is denied must still learn which RPCs it may send without losing its connection.
     let serves_balancing = matches!(query, ReportQuery::Controller) && broker.config.is_broker;
-    let mut report = NodeReport { serves_balancing, ..NodeReport::default() };
+    let serves_restore = matches!(query, ReportQuery::Controller) && supports_restore(&broker.image());
+    let mut report = NodeReport { serves_balancing, serves_restore, ..NodeReport::default() };
     match query {
         _ if !is_allowed => report.is_denied = true,
         ReportQuery::Controller => {}
@@ -48,6 +51,32 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
     }
     report.has_controller = has_controller(broker);
     report
+}
+
+fn supports_restore(image: &MetadataImage) -> bool {
+    let mut nodes = image
+        .brokers()
+        .iter()
+        .map(|it| &it.features)
+        .chain(image.controllers().iter().map(|it| &it.features));
+    nodes.all(|features| features.iter().any(|it| &*it.name == BACKUP_RESTORE))
+}
+
+/// Only one broker reports them, so that each is listed once.
+fn add_restores(conditions: &mut Conditions, broker: &Broker) {
+    let image = broker.image();
+    if image.brokers().unfenced().map(|it| it.id).min() != Some(broker.config.node_id) {
+        return;
+    }
+    for entry in image.mirror_entries().filter(|it| it.state != TopicState::Stopped) {
+        if let Some((origin, topic)) = entry.restore.as_ref().zip(image.topics().get_by_id(entry.id)) {
+            let age = duration(broker.clock.now().saturating_sub(entry.created_at));
+            conditions.add(
+                Code::RestoreUnfinished,
+                &format!("{} (from {}, begun {age} ago)", topic.name, origin.point),
+            );
+        }
+    }
 }
 
 pub fn has_controller(broker: &Broker) -> bool {
@@ -100,6 +129,7 @@ async fn conditions_for(
         }
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
+    add_restores(&mut conditions, broker);
     #[cfg(feature = "schema-registry")]
     if let Some(registry) = services.schema_registry() {
         let status = registry.status();

@@ -9,7 +9,7 @@ use crate::api::errors::{invalid_request, message};
 use crate::api::{Api, On, RequestContext};
 use crate::config::internal_topics::enforced;
 use crate::config::layers::client_metrics_entries;
-use crate::config::{Entry, Layers};
+use crate::config::{Entry, Layers, Source};
 use crate::controller::command::ApiError;
 use crate::controller::decide::topics::invalid_name;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
@@ -18,6 +18,8 @@ use crate::schema::api::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::schema::api::{DescribeConfigsRequest, DescribeConfigsResponse};
+use crate::schema::mirror::TopicState;
+use crate::schema::restore::RESTORE_IN_PROGRESS;
 use crate::security::acl::Operation;
 use crate::types::{CollectBTree, ErrorCode, NodeId};
 
@@ -128,10 +130,21 @@ impl View<'_> {
                 if let Some(why) = invalid_name(name) {
                     return Err(ApiError::new(ErrorCode::InvalidTopicException, why));
                 }
-                if self.image.topics().get(name).is_none() {
-                    return Err(self.unknown_topic.into());
+                let id = self.image.topics().get(name).ok_or(self.unknown_topic)?.id;
+                let mut entries =
+                    self.layers.topic_entries(&enforced(self.layers, name, own(ResourceType::Topic)));
+                if self.image.restored_topic(id).is_some_and(|it| it.state != TopicState::Stopped) {
+                    entries.push(Entry {
+                        name: RESTORE_IN_PROGRESS.to_owned(),
+                        value: Some("true".to_owned()),
+                        source: Source::Default,
+                        read_only: true,
+                        sensitive: false,
+                        synonyms: Vec::new(),
+                        property: None,
+                    });
                 }
-                Ok(self.layers.topic_entries(&enforced(self.layers, name, own(ResourceType::Topic))))
+                Ok(entries)
             }
             Some(ResourceType::Broker) if name.is_empty() => Ok(self.layers.cluster_entries()),
             Some(ResourceType::Broker) => {

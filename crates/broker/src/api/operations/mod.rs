@@ -16,5 +16,6 @@ pub(crate) mod list_deleted_topics;
 pub(crate) mod list_group_summaries;
 pub(crate) mod list_rejections;
 pub(super) mod read_mirror_source;
+pub(super) mod restore_backup;
 pub(crate) mod restore_topic;
 pub(super) mod schema_registry;

@@ -27,6 +27,7 @@ use super::MirrorContext;
 use crate::config::memory::Budget;
 use crate::replica::{AppendError, Partition};
 use crate::schema::mirror::{MirroredTopic, TopicState};
+use crate::schema::restore::being_restored;
 use crate::types::{ErrorCode, FastMap, PartitionIndex, TopicId};
 use crate::wire::batch::BatchHeader;
 
@@ -142,6 +143,10 @@ impl Forwarder {
         topic: &MirroredTopic,
         records: &[u8],
     ) -> Result<(), AppendError> {
+        if topic.restore.is_some() {
+            let message = Some(being_restored(partition.topic()));
+            return Err(AppendError { message, ..ErrorCode::PolicyViolation.into() });
+        }
         let why = match (topic.state, BatchHeader::new(records)) {
             (TopicState::Forwarding, Some(header)) if header.is_transactional() => {
                 "transactions cannot be forwarded. Start this producer here after the promotion"

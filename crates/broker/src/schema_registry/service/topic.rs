@@ -61,7 +61,9 @@ impl RegistryCluster {
         let cleanup = partition.settings().log.cleanup;
         let partitions =
             self.metadata.image().topics().get(SCHEMAS_TOPIC).map_or(1, |it| it.partitions.len());
-        let cause = if let Some(copy) = partition.mirrored() {
+        let cause = if partition.mirrored().is_some_and(|it| it.restore.is_some()) {
+            "is being restored from a backup".to_owned()
+        } else if let Some(copy) = partition.mirrored() {
             format!(
                 "is a copy in mirror {}. Write to the source's registry, or promote the topic",
                 copy.mirror

@@ -4,6 +4,7 @@ use crate::metadata::topics::LEAVES_INTACT;
 use crate::metadata::{NO_LEADER, Partition};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::schema::mirror::TopicState;
+use crate::schema::restore::being_restored;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, IsrChange, NewPartitions, PartitionState, Reply};
@@ -44,8 +45,11 @@ pub(super) fn create(
 
 /// A partition that the source lacks would have nothing to copy, and would change the partition of keys.
 fn check_not_mirrored(facts: &Facts<'_>, name: &str) -> Result<(), ApiError> {
-    let entry = facts.image.mirrored_topic(facts.image.topics().id_of(name));
+    let entry = facts.image.copied_topic(facts.image.topics().id_of(name));
     let Some(entry) = entry.filter(|entry| entry.state != TopicState::Stopped) else { return Ok(()) };
+    if entry.restore.is_some() {
+        return Err(ApiError::new(ErrorCode::PolicyViolation, being_restored(name)));
+    }
     let message = format!(
         "Topic '{name}' belongs to mirror '{}'. Add the partitions in the source cluster.",
         entry.mirror

@@ -90,6 +90,9 @@ pub mod mirror;
 pub mod node_api_versions;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]
+pub mod restore;
+#[allow(unreachable_pub, dead_code)]
+#[doc(hidden)]
 pub mod restore_topic;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]

@@ -141,6 +141,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10060 => &messages::balance::AlterBalanceRequest::LAYOUT,
         10061 => &messages::balance::DescribeBalanceRequest::LAYOUT,
         10062 => &messages::balance::CollectLoadRequest::LAYOUT,
+        10070 => &messages::restore::AlterRestoreRequest::LAYOUT,
+        10071 => &messages::restore::RestoreLogsRequest::LAYOUT,
         _ => return None,
     })
 }

@@ -25,6 +25,7 @@ use crate::replica::settings::PartitionSettings;
 use crate::replica::state::{Destination, Overtaken, PendingBatches, SyncOutcome, SyncRequest};
 use crate::replica::stats::Traffic;
 use crate::schema::mirror::TopicState;
+use crate::schema::restore::being_restored;
 use crate::storage::dir::LogDir;
 use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
@@ -269,9 +270,12 @@ impl Partition {
         }
         let Some(topic) = self.mirrored() else { return Ok(()) };
         let (name, mirror, state) = (&self.topic, &topic.mirror, topic.state.name());
-        let message = format!(
-            "Topic {name} is a read-only copy in mirror {mirror} (state {state}). Write to the source cluster, or promote the topic"
-        );
+        let message = match topic.restore {
+            Some(_) => being_restored(name),
+            None => format!(
+                "Topic {name} is a read-only copy in mirror {mirror} (state {state}). Write to the source cluster, or promote the topic"
+            ),
+        };
         Err(AppendError { message: Some(message), ..ErrorCode::PolicyViolation.into() })
     }
 

@@ -212,7 +212,7 @@ impl Partition {
 
     /// Adopts the topic's mirroring state in `image`.
     pub(super) fn set_mirroring(&self, image: &MetadataImage) {
-        let (topic, mut state) = (image.mirrored_topic(self.topic_id), self.lock());
+        let (topic, mut state) = (image.copied_topic(self.topic_id), self.lock());
         if state.mirror.is_current(topic.as_ref()) {
             return;
         }

@@ -183,9 +183,10 @@ impl State {
         self.log.get_mut()
     }
 
-    /// The log, unless it is being moved: its segments must not be compacted then.
+    /// The log, unless it is being moved or restored: its segments must not be compacted then.
     pub(in crate::replica) fn log_to_clean(&mut self) -> Option<&mut Log> {
-        if self.moving.current().is_some() { None } else { self.log_if_any() }
+        let is_held = self.moving.current().is_some() || self.mirror.is_being_restored();
+        if is_held { None } else { self.log_if_any() }
     }
 
     /// See [`super::Partition::future_log`].

@@ -44,12 +44,24 @@ impl MirrorState {
         self.0 = topic.map(|topic| {
             let offset = usize::try_from(index).ok().and_then(|at| topic.offsets.get(at).copied());
             let pending = pending.filter(|_| topic.state.is_copying()).unwrap_or_default();
+            // A backup may come from this cluster, or from any other.
+            let colliding_ids = if topic.restore.is_some() { ProducerId::MAX } else { colliding_ids };
             Box::new(Entry { topic, offset, colliding_ids, pending })
         });
     }
 
     pub(in crate::replica) fn state(&self) -> Option<TopicState> {
         self.0.as_ref().map(|it| it.topic.state)
+    }
+
+    /// The state of a topic that is or was restored from a backup.
+    pub(in crate::replica) fn restore_state(&self) -> Option<TopicState> {
+        self.0.as_ref().filter(|it| it.topic.restore.is_some()).map(|it| it.topic.state)
+    }
+
+    /// True until a restore has been checked. Retention and compaction wait, because the check expects every record.
+    pub(in crate::replica) fn is_being_restored(&self) -> bool {
+        self.restore_state().is_some_and(|state| state != TopicState::Stopped)
     }
 
     /// True if the log's epochs are the source's, and not those of its leaders.

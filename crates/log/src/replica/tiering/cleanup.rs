@@ -181,7 +181,8 @@ impl Cleanup {
     /// Raises the log start offset over remote records that are beyond the retention or already deleted. Each offset counts in one tier
     /// only, so the result does not depend on how far the uploads have come (KAFKA-20732).
     async fn expire(&self, view: &View, local: &LocalState) -> Result<(), TieringError> {
-        if local.log_start == local.local_start {
+        let is_being_restored = self.partition.mirrored().is_some_and(|it| it.restore.is_some());
+        if local.log_start == local.local_start || is_being_restored {
             return Ok(());
         }
         let remote_end =

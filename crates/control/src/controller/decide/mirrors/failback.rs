@@ -20,7 +20,7 @@ pub(super) fn fence(batch: &mut Batch<'_>, mirror: &Mirror, topics: &[(TopicId, 
                 return Err("Internal topics are not mirrored.".to_owned());
             }
             let fenced = new_entry(facts, mirror, (id, Some(source_id)), Fenced, now);
-            match facts.image.mirrored_topic(id).filter(|old| old.state != Stopped) {
+            match facts.image.copied_topic(id).filter(|old| old.state != Stopped) {
                 None => {
                     let mut records = topic_records(facts.image, &fenced);
                     // A failback may reuse a mirror whose earlier switch has ended the discovery of topics.

@@ -85,7 +85,7 @@ pub(super) fn create(
 
 /// Raises the feature level and moves the producer ids away from the source's. The batches of a new producer with the id of a mirrored one
 /// would be dropped as duplicates.
-fn enable(image: &MetadataImage, rng: &mut Rng) -> Vec<MetadataRecord> {
+pub(super) fn enable(image: &MetadataImage, rng: &mut Rng) -> Vec<MetadataRecord> {
     let issued = image.producer_ids().next();
     let jump = PRODUCER_ID_JUMP_MIN + rng.below(PRODUCER_ID_JUMP_SPREAD) as ProducerId;
     let ids =
@@ -162,7 +162,7 @@ pub(super) fn set_new_topics(
     MirrorKey::Mirror(&mirror.name).store(image, &to_json(&Mirror { new_topics, ..mirror.clone() }))
 }
 
-fn check_text(subject: &str, text: &str, bytes_max: usize) -> Result<(), ApiError> {
+pub(super) fn check_text(subject: &str, text: &str, bytes_max: usize) -> Result<(), ApiError> {
     if text.is_empty() || text.len() > bytes_max || text.contains(is_unsafe) {
         return Err(invalid(format!(
             "{subject} must have 1 to {bytes_max} bytes and no control characters."
@@ -210,6 +210,15 @@ pub(super) fn purge(batch: &mut Batch<'_>) -> Result<(), ApiError> {
         return Err(invalid(format!(
             "Delete mirror '{}' before you purge the mirroring state.",
             mirror.name
+        )));
+    }
+    if let Some(entry) =
+        image.mirror_entries().find(|it| it.restore.is_some() && it.state != TopicState::Stopped)
+    {
+        let deleted = || image.deleted_topic(entry.id).map(|topic| topic.name).unwrap_or_default();
+        let name = image.topics().get_by_id(entry.id).map_or_else(deleted, |it| it.name.clone());
+        return Err(invalid(format!(
+            "Topic '{name}' is being restored from a backup. Finish the restore, or delete and purge the topic, before you purge the mirroring state."
         )));
     }
     for entry in image.mirror_entries() {
