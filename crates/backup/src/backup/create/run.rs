@@ -193,7 +193,10 @@ impl<'a> Run<'a> {
         for partition in &cut.partitions {
             let (name, id) = (&partition.led.name, cut.topics[partition.topic].point.id);
             let is_same = |it: &Stream| it.topic_id == id || WriteBug::BackupIgnoresTopicId.is_planted();
-            let new = || Stream::new(name.clone(), id, partition.bounds.start, self.rng.split());
+            let new = || match self.copy.streams.last().filter(|_| name.partition > 0) {
+                Some(previous) => previous.next_partition(partition.bounds.start, self.rng.split()),
+                None => Stream::new(name.clone(), id, partition.bounds.start, self.rng.split()),
+            };
             let mut stream = known.remove(name).filter(is_same).unwrap_or_else(new);
             stream.begin_pass(partition.bounds, self.options.recopy_bytes_min);
             self.copy.streams.push(stream);

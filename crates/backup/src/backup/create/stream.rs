@@ -103,6 +103,15 @@ impl Stream {
         Stream::resume(name, topic_id, PartitionPoint { cursor, ..PartitionPoint::default() }, true, rng)
     }
 
+    /// The next partition of the same topic, which the backup does not have. If a point has the topic, all its records are due.
+    pub(super) fn next_partition(&self, start: Offset, rng: Rng) -> Stream {
+        let name = TopicPartition::new(self.name.topic.clone(), self.name.partition + 1);
+        let is_published = self.point.cursor.is_published;
+        let mut stream = Stream::new(name, self.topic_id, if is_published { 0 } else { start }, rng);
+        stream.point.cursor.is_published = is_published;
+        stream
+    }
+
     /// A partition of an earlier manifest. If it `is_void`, it only says where that point ended.
     pub(super) fn resume(
         name: TopicPartition,
@@ -310,13 +319,13 @@ impl Stream {
                 break;
             }
             if base > end || !has_all_records(header) {
-                hole.get_or_insert(end..if has_all_records(header) { base } else { next });
+                widen(&mut hole, end..if has_all_records(header) { base } else { next });
             }
             bytes.end += batch.bytes().len();
             self.append(&batch, markers);
         }
         if skip_to.min(target) > self.point.end {
-            hole.get_or_insert(self.point.end..skip_to.min(target));
+            widen(&mut hole, self.point.end..skip_to.min(target));
             self.point.end = skip_to.min(target);
         }
         if self.point.end == from {
@@ -352,7 +361,7 @@ impl Stream {
     /// Returns false if the partition has to be copied again, because the hole may hide a tombstone or a marker for stored records.
     fn accept_hole(&mut self, hole: Range<Offset>, fetched: &Fetched, was_empty: bool) -> bool {
         if fetched.high_watermark > self.bounds.first_end {
-            self.pass.late_hole.get_or_insert(hole.clone());
+            widen(&mut self.pass.late_hole, hole.clone());
         }
         let (policy, cursor) = (self.bounds.policy, &mut self.point.cursor);
         // A topic may have been compacted for a while between two points.
@@ -361,7 +370,7 @@ impl Stream {
         if was_empty || !may_have_tombstones || !is_overdue {
             return true;
         }
-        cursor.unchecked_hole.get_or_insert((hole.start, hole.end));
+        cursor.unchecked_hole = Some((cursor.unchecked_hole.map_or(hole.start, |it| it.0), hole.end));
         self.has_recopied
     }
 
@@ -433,6 +442,11 @@ fn check(batch: Result<Batch<'_>, BatchError>, high_watermark: Offset) -> Result
     batch.verify_checksum().map_err(describe)?;
     // The checksum does not cover the base offset, and a corrupt one would move the stream past records that it lacks.
     Ok((base < high_watermark).then_some(batch))
+}
+
+/// Extends a range over a later hole, so that a gap covers every offset that may be missing.
+fn widen(holes: &mut Option<Range<Offset>>, later: Range<Offset>) {
+    holes.get_or_insert(later.clone()).end = later.end;
 }
 
 fn describe(error: BatchError) -> String {

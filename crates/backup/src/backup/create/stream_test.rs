@@ -170,6 +170,16 @@ fn only_expired_records_after_a_point_are_a_loss() {
 }
 
 #[test]
+fn expired_records_of_an_added_partition_are_a_loss() {
+    let first = copied(bounds(0..10));
+    for (known, expected) in [(next_run(&first, bounds(0..10)), vec![(0..4, true)]), (first, vec![])] {
+        let mut added = known.next_partition(4, Rng::new(2));
+        added.begin_pass(bounds(4..9), 0);
+        assert_eq!(gaps(&added), expected);
+    }
+}
+
+#[test]
 fn records_that_only_a_checkpoint_had_are_a_loss() {
     let mut killed = next_run(&copied(bounds(0..10)), bounds(0..30));
     feed(&mut killed, &[batch(5..10), batch(10..20)]);
@@ -198,6 +208,18 @@ fn a_hole_matters_only_if_the_log_has_grown_since_the_cut() {
         assert!(stream.is_complete());
         assert_eq!((stream.is_exact(), gaps(&stream).is_empty()), (is_exact, is_exact));
     }
+}
+
+#[test]
+fn a_gap_covers_all_holes_of_a_pass() {
+    let mut stream = first_run(compacted(0..50, 0));
+    for batches in
+        [[batch(0..5), batch(10..15), batch(20..25)], [batch(30..35), batch(40..45), batch(45..50)]]
+    {
+        let fetched = Fetched { high_watermark: 60, ..response(&stream, &batches) };
+        deliver(&mut stream, &fetched);
+    }
+    assert_eq!(gaps(&stream), [(5..40, true)]);
 }
 
 #[test]
