@@ -49,6 +49,8 @@ pub enum Threshold {
     TailChunkBytes,
     /// Appends that are written at once before a log gets a tail.
     AppendsBeforeTail,
+    /// Chunks in one index page of a backup.
+    BackupPageChunks,
 }
 
 impl Threshold {

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::store::{RemoteError, RemoteStore};
+use super::client::RemoteError;
+use super::store::RemoteStore;
 use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
 use crate::env::object_store::CLUSTER_MARKER;
@@ -53,7 +54,7 @@ impl StoreOwner {
 
 impl RemoteStore {
     fn marker_key(&self) -> String {
-        format!("{}{CLUSTER_MARKER}", self.config.prefix)
+        format!("{}{CLUSTER_MARKER}", self.client.config.prefix)
     }
 
     /// Returns false if the marker is missing or empty, and fails if it is another cluster's.
@@ -68,7 +69,7 @@ impl RemoteStore {
             "the store belongs to another cluster: {} has the cluster id {} instead of {own}. Check {}",
             self.url_of(&self.marker_key()),
             escaped(&shortened(ids, 64)),
-            self.config.location_key
+            self.client.config.location_key
         )))
     }
 
@@ -83,7 +84,7 @@ impl RemoteStore {
             "{} is missing or empty, so this may not be the store that cluster {} has used. Check {} and that the store is mounted",
             self.url_of(&self.marker_key()),
             self.owner.cluster_id,
-            self.config.location_key
+            self.client.config.location_key
         ))
     }
 

@@ -11,12 +11,13 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::cache::{Cache, Item};
+use super::client::RemoteError;
 use super::layout::Object;
 use super::limit::Limit;
 use super::manifest::{Index, Manifest};
 use super::scan::{Cursor, Scan, Scanned};
 use super::segment::RemoteSegment;
-use super::store::{RemoteError, RemoteStore};
+use super::store::RemoteStore;
 use super::view::Piece;
 use crate::storage::AbortedTxn;
 use crate::storage::producer_state::ProducerState;

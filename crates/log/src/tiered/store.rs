@@ -1,4 +1,4 @@
-//! Uploads, checks and deletes remote segments. Every request has a deadline, and every error names its object.
+//! Uploads, checks and deletes remote segments.
 
 use std::future::Future;
 use std::io;
@@ -8,23 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::directory::DirectoryStore;
+use super::client::{RemoteError, StoreClient};
 use super::layout::{self, Object};
 use super::limit::Limit;
 use super::manifest::{MANIFEST_BYTES_MAX, Manifest};
 use super::marker::StoreOwner;
 use super::segment::{PartitionKey, RemoteSegment};
-use crate::config::remote_storage::{StoreConfig, StoreLocation};
+use crate::config::remote_storage::StoreConfig;
 use crate::env::disk::read_exact_at;
-use crate::env::object_store::{ObjectStore, StoreFuture, UploadPart};
+use crate::env::object_store::{StoreFuture, UploadPart};
 use crate::env::{Env, Tasks};
-use crate::security::tls;
 use crate::storage::SegmentExport;
-use crate::telemetry::text::{escaped, shortened};
 use crate::types::Offset;
 
 /// The parts of one segment that are uploaded concurrently.
@@ -32,20 +28,6 @@ const PARTS_IN_FLIGHT: usize = 4;
 const DELETIONS_IN_FLIGHT: usize = 8;
 const LIST_PAGE: usize = 1000;
 const UPLOAD_ID_BYTES_MAX: u64 = 16 << 10;
-/// How much of the store's own error message is repeated.
-const MESSAGE_BYTES_MAX: usize = 600;
-
-/// Why an operation on a remote segment failed. The text names the object.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum RemoteError {
-    /// A request failed or timed out. The same request may succeed later.
-    #[error("{0}")]
-    Unavailable(String),
-    #[error("the remote object {0} is missing")]
-    Missing(String),
-    #[error("the remote object {object} is corrupt: {why}")]
-    Corrupt { object: String, why: String },
-}
 
 #[derive(Clone, Copy)]
 pub struct StoreSettings {
@@ -74,51 +56,31 @@ impl ListedObject {
 
 /// The object store of a broker.
 pub struct RemoteStore {
-    objects: Arc<dyn ObjectStore>,
-    pub(super) config: StoreConfig,
+    pub(super) client: StoreClient,
     pub(super) owner: Arc<StoreOwner>,
     pub(super) settings: StoreSettings,
     pub(super) tasks: Tasks,
-    /// When a request last used more than a third of its deadline, and how long it took.
-    slow: Mutex<Option<(Instant, Duration)>>,
 }
 
 impl RemoteStore {
     /// Creates the client without sending a request. Blocks.
     pub fn open(
         env: &Env,
-        mut config: StoreConfig,
+        config: StoreConfig,
         settings: StoreSettings,
         owner: Arc<StoreOwner>,
     ) -> Result<RemoteStore, String> {
-        config.set_timeout(settings.timeout);
-        // The S3 client would delete each object with `DeleteObjects`, which not every server has. The other clients ignore the name.
-        if let StoreLocation::Bucket(bucket) = &mut config.location {
-            bucket.defaults.insert(0, ("disable_bulk_delete".to_owned(), "true".to_owned()));
-            tls::secure_bucket(env, bucket)?;
-        }
-        let objects: Arc<dyn ObjectStore> = match &config.location {
-            StoreLocation::Directory(root) => {
-                Arc::new(DirectoryStore::new(root, Arc::clone(&env.disk), env.tasks.clone()))
-            }
-            StoreLocation::Bucket(bucket) => env.net.object_store(bucket).map_err(|error| {
-                let keys = format!(
-                    "{}, {} and remote.storage.option.*",
-                    config.location_key, config.credential_keys
-                );
-                format!("cannot create a client for {}: {error}. Check {keys}", config.root_url())
-            })?,
-        };
-        Ok(RemoteStore { objects, config, owner, settings, tasks: env.tasks.clone(), slow: Mutex::default() })
+        let client = StoreClient::open(env, config, settings.timeout)?;
+        Ok(RemoteStore { client, owner, settings, tasks: env.tasks.clone() })
     }
 
     /// The URL under which the segments are stored.
     pub fn url(&self) -> String {
-        self.url_of(&self.config.prefix)
+        self.url_of(self.client.prefix())
     }
 
     pub fn partition_url(&self, partition: &PartitionKey) -> String {
-        self.url_of(&layout::directory(&self.config.prefix, partition))
+        self.url_of(&layout::directory(self.client.prefix(), partition))
     }
 
     pub fn timeout(&self) -> Duration {
@@ -127,15 +89,15 @@ impl RemoteStore {
 
     /// The duration of the last slow request, if one ended within the last `period`.
     pub(crate) fn slow_request(&self, period: Duration) -> Option<Duration> {
-        self.slow.lock().filter(|(ended, _)| ended.elapsed() < period).map(|(_, duration)| duration)
+        self.client.slow_request(period)
     }
 
     pub(super) fn key(&self, segment: &RemoteSegment, object: Object) -> String {
-        layout::key(&self.config.prefix, segment, object)
+        layout::key(self.client.prefix(), segment, object)
     }
 
     pub(super) fn url_of(&self, key: &str) -> String {
-        escaped(&format!("{}{key}", self.config.root_url())).into_owned()
+        self.client.url_of(key)
     }
 
     pub(super) fn corrupt(&self, segment: &RemoteSegment, object: Object, why: String) -> RemoteError {
@@ -152,54 +114,13 @@ impl RemoteStore {
         key: &str,
         request: StoreFuture<'_, T>,
     ) -> Result<T, RemoteError> {
-        let (started, deadline) = (Instant::now(), self.settings.timeout);
-        let config = &self.config;
-        let failed = |why: &str, keys: &str| {
-            let why = shortened(why, MESSAGE_BYTES_MAX);
-            RemoteError::Unavailable(format!(
-                "{method} {} failed: {}. Check {keys}",
-                self.url_of(key),
-                escaped(&why)
-            ))
-        };
-        let Ok(result) = timeout(deadline, request).await else {
-            let why =
-                format!("no response within remote.storage.request.timeout.ms ({})", deadline.as_millis());
-            return Err(failed(&why, &format!("the store and {}", config.endpoint_key)));
-        };
-        if started.elapsed() > deadline / 3 {
-            *self.slow.lock() = Some((Instant::now(), started.elapsed()));
-        }
-        result.map_err(|error| {
-            let why = error.to_string();
-            if let Some((reason, advice)) = tls::explain_store_certificate(&error) {
-                return failed(&format!("{reason} ({why})"), &advice);
-            }
-            // The crate reports every failed listing as a generic error, with the status in its text.
-            let has = |status: &str| why.contains(status);
-            match error.kind() {
-                _ if has("NoSuchBucket") || has("ContainerNotFound") => failed(&why, &config.location_key),
-                io::ErrorKind::NotFound if !matches!(method, "PUT" | "LIST") => {
-                    RemoteError::Missing(self.url_of(key))
-                }
-                _ if matches!(config.location, StoreLocation::Directory(_)) => {
-                    failed(&why, &config.location_key)
-                }
-                kind if kind == io::ErrorKind::PermissionDenied
-                    || has("403 Forbidden")
-                    || has("401 Unauthorized") =>
-                {
-                    failed(&why, &format!("{} and the bucket's permissions", config.credential_keys))
-                }
-                _ => failed(&why, &format!("the store, {} and {}", config.endpoint_key, config.location_key)),
-            }
-        })
+        self.client.request(method, key, request).await.map_err(|failure| failure.error)
     }
 
     /// Checks the endpoint, the credentials and the bucket with one listing.
     pub(crate) async fn probe(&self) -> Result<(), RemoteError> {
-        let directory = format!("{}.probe", self.config.prefix);
-        self.request("LIST", &directory, self.objects.list(&directory, "", 1)).await.map(drop)
+        let directory = format!("{}.probe", self.client.prefix());
+        self.request("LIST", &directory, self.client.objects().list(&directory, "", 1)).await.map(drop)
     }
 
     /// Reads a range that the object must have whole.
@@ -213,7 +134,7 @@ impl RemoteStore {
             return Ok(Bytes::new());
         }
         let key = self.key(segment, object);
-        let bytes = self.request("GET", &key, self.objects.get(&key, range.clone())).await?;
+        let bytes = self.request("GET", &key, self.client.objects().get(&key, range.clone())).await?;
         if (bytes.len() as u64) < range.end - range.start {
             return Err(self.corrupt(segment, object, format!("it ends before byte {}", range.end)));
         }
@@ -222,7 +143,7 @@ impl RemoteStore {
 
     pub(super) async fn get_manifest(&self, segment: &RemoteSegment) -> Result<Bytes, RemoteError> {
         let key = self.key(segment, Object::Manifest);
-        self.request("GET", &key, self.objects.get(&key, 0..MANIFEST_BYTES_MAX)).await
+        self.request("GET", &key, self.client.objects().get(&key, 0..MANIFEST_BYTES_MAX)).await
     }
 
     pub(super) fn parse_manifest(
@@ -239,11 +160,11 @@ impl RemoteStore {
         key: &str,
         bytes_max: u64,
     ) -> Result<Option<Bytes>, RemoteError> {
-        if_exists(self.request("GET", key, self.objects.get(key, 0..bytes_max)).await)
+        if_exists(self.request("GET", key, self.client.objects().get(key, 0..bytes_max)).await)
     }
 
     async fn exists(&self, key: &str) -> Result<bool, RemoteError> {
-        Ok(if_exists(self.request("HEAD", key, self.objects.size(key)).await)?.is_some())
+        Ok(if_exists(self.request("HEAD", key, self.client.objects().size(key)).await)?.is_some())
     }
 
     /// Whether the segment's upload reached its last object.
@@ -269,7 +190,7 @@ impl RemoteStore {
     }
 
     pub(super) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), RemoteError> {
-        self.request("PUT", key, self.objects.put(key, bytes)).await
+        self.request("PUT", key, self.client.objects().put(key, bytes)).await
     }
 
     /// Uploads the log, the indexes and then the manifest. Each part holds one of `buffers`, and awaits `throttle` with its size.
@@ -284,7 +205,7 @@ impl RemoteStore {
         let epochs = export.epochs.to_text().into_bytes();
         let files =
             [export.offset_index, export.time_index, export.producer_snapshot, epochs, export.txn_index];
-        let chunk_bytes = self.config.chunk_bytes.map_or(self.settings.chunk_bytes, u64::from);
+        let chunk_bytes = self.client.config.chunk_bytes.map_or(self.settings.chunk_bytes, u64::from);
         let manifest = Manifest::encode(segment, chunk_bytes, files.each_ref().map(Vec::len));
         self.put(&self.key(segment, Object::Indexes), files.concat().into()).await?;
         self.put(&self.key(segment, Object::Manifest), manifest.into()).await
@@ -320,22 +241,23 @@ impl RemoteStore {
             let (bytes, _permit) = read_part(0).await?;
             return self.put(key, bytes).await;
         }
-        let upload = &self.request("PUT", key, self.objects.create_upload(key)).await?;
+        let upload = &self.request("PUT", key, self.client.objects().create_upload(key)).await?;
         let marker = self.key(segment, Object::UploadMarker);
         // The newline keeps the marker from being empty, which a ranged read rejects.
         if let Err(error) = self.put(&marker, format!("{upload}\n").into()).await {
             // Without the marker no later attempt can find the upload. It has no parts yet.
-            let _best_effort = self.request("DELETE", key, self.objects.abort_upload(key, upload)).await;
+            let _best_effort =
+                self.request("DELETE", key, self.client.objects().abort_upload(key, upload)).await;
             return Err(error);
         }
         let parts = stream::iter(0..segment.size.div_ceil(part_bytes)).map(|index| async move {
             let position = index * part_bytes;
             let (bytes, _permit) = read_part(position).await?;
             let part = UploadPart::new(index as usize, position, bytes);
-            self.request("PUT", key, self.objects.put_part(key, upload, part)).await
+            self.request("PUT", key, self.client.objects().put_part(key, upload, part)).await
         });
         let tags = parts.buffered(PARTS_IN_FLIGHT).try_collect().await?;
-        self.request("PUT", key, self.objects.complete_upload(key, upload, tags)).await?;
+        self.request("PUT", key, self.client.objects().complete_upload(key, upload, tags)).await?;
         // A failure must not cause another upload of the segment. The sweep deletes the marker then, or reports why it cannot.
         let _best_effort = self.delete_key(&marker).await;
         Ok(())
@@ -348,7 +270,7 @@ impl RemoteStore {
             manifest.compressed.as_ref().and_then(|it| it.positions.last().copied()).unwrap_or(segment.size);
         for (object, expected) in [(Object::Log, log_size), (Object::Indexes, manifest.indexes_size())] {
             let key = self.key(segment, object);
-            let size = self.request("HEAD", &key, self.objects.size(&key)).await?;
+            let size = self.request("HEAD", &key, self.client.objects().size(&key)).await?;
             if size != expected {
                 return Err(self.corrupt(
                     segment,
@@ -372,7 +294,7 @@ impl RemoteStore {
     pub fn is_relocated(&self, segment: &RemoteSegment) -> bool {
         !self
             .key(segment, Object::Log)
-            .starts_with(&layout::directory(&self.config.prefix, &segment.partition))
+            .starts_with(&layout::directory(self.client.prefix(), &segment.partition))
     }
 
     /// [`RemoteStore::delete_object`] for many objects, several at a time.
@@ -384,13 +306,17 @@ impl RemoteStore {
     /// Deletes one object. For an upload marker, the upload is aborted first.
     pub(crate) async fn delete_object(&self, key: &str) -> Result<(), RemoteError> {
         if let Some(log) = layout::log_of_marker(key) {
-            match self.request("GET", key, self.objects.get(key, 0..UPLOAD_ID_BYTES_MAX)).await {
+            match self.request("GET", key, self.client.objects().get(key, 0..UPLOAD_ID_BYTES_MAX)).await {
                 Ok(upload) if upload.is_empty() => {}
                 Ok(upload) => {
                     let upload = String::from_utf8_lossy(&upload);
                     ignore_missing(
-                        self.request("DELETE", &log, self.objects.abort_upload(&log, upload.trim_end()))
-                            .await,
+                        self.request(
+                            "DELETE",
+                            &log,
+                            self.client.objects().abort_upload(&log, upload.trim_end()),
+                        )
+                        .await,
                     )?;
                 }
                 Err(RemoteError::Missing(_)) => return Ok(()),
@@ -402,7 +328,7 @@ impl RemoteStore {
 
     /// Deletes one object, and aborts no upload.
     pub(crate) async fn delete_key(&self, key: &str) -> Result<(), RemoteError> {
-        ignore_missing(self.request("DELETE", key, self.objects.delete(key)).await)
+        ignore_missing(self.request("DELETE", key, self.client.objects().delete(key)).await)
     }
 
     /// The next page of a partition's objects after the key `after`. An empty page is the last one.
@@ -411,9 +337,10 @@ impl RemoteStore {
         partition: &PartitionKey,
         after: &str,
     ) -> Result<Vec<ListedObject>, RemoteError> {
-        let directory = layout::directory(&self.config.prefix, partition);
-        let objects =
-            self.request("LIST", &directory, self.objects.list(&directory, after, LIST_PAGE)).await?;
+        let directory = layout::directory(self.client.prefix(), partition);
+        let objects = self
+            .request("LIST", &directory, self.client.objects().list(&directory, after, LIST_PAGE))
+            .await?;
         let listed =
             objects.into_iter().map(|it| ListedObject { segment: layout::segment_id(&it.key), key: it.key });
         Ok(listed.collect())

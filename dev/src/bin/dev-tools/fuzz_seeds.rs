@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ottla::wire::batch::batches;
+use ottla::wire::compress::{Codec, plain};
 use ottla::wire::records::Records;
 use ottla_dev::process::root;
 
@@ -77,6 +78,19 @@ fn plant_seeds(name: &str, corpus: &Path) -> std::io::Result<()> {
             const HEADER_BYTES: usize = 10;
             for bytes in files(&fixtures.join("kafka-data/clean/fixture-0"), "snapshot")? {
                 seeds.push(bytes[HEADER_BYTES..].to_vec());
+            }
+        }
+        "backup_object" => {
+            for (kind, directory) in (0..).zip(["points", "index", "data"]) {
+                for file in fs::read_dir(fixtures.join("backup-1").join(directory))? {
+                    let object = fs::read(file?.path())?;
+                    let length = u32::from_be_bytes([object[12], object[13], object[14], object[15]]);
+                    let ((header, body), mut buffer) = (object[20..].split_at(length as usize), Vec::new());
+                    let json =
+                        plain(Codec::Zstd, header, 1 << 20, &mut buffer).map_err(std::io::Error::other)?;
+                    seeds.push([&[kind][..], json, &[0], body].concat());
+                    seeds.push(object);
+                }
             }
         }
         "jaas" => seeds.push(b"KafkaServer { /* c */ a.B required k=\"v\\101${p}\" l=w; // d\n};".to_vec()),

@@ -34,6 +34,7 @@ pub use omissions::FIRST_COPY_MS;
 pub use overview::{Lag, MirrorView, Overview, TopicView, merge};
 pub use requests::{change, describe, describe_one};
 pub use switch::{SwitchedTopic, failover, promote};
+pub use verify::logs::{BatchVisitor, ClusterLogs, LogRead};
 pub use verify::report::{Finding, FindingKind, Progress, Verification};
 pub use verify::{VerifyRequest, verify};
 

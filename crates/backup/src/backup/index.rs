@@ -1,0 +1,12 @@
+//! The index of a point: the pages that list its chunks in the order of their offsets.
+
+mod reader;
+mod writer;
+
+pub(super) use reader::Coverage;
+pub use reader::{ChunkReader, needed_bytes};
+pub use writer::IndexWriter;
+
+#[cfg(test)]
+#[path = "index_test.rs"]
+mod tests;

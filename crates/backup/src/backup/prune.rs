@@ -1,0 +1,323 @@
+//! Deletes old points, and the objects that no other point needs.
+//!
+//! It deletes manifests first, lists them again, marks what they need, and then sweeps. A concurrent `create` checks after its write
+//! that the manifest which it continues still exists. So either the second listing has its point, or it retracts that point.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+
+use super::format::{Directory, ObjectId, POINTS_DIRECTORY, PointId, RunId};
+use super::marks::{self, Needs, ObjectSet};
+use super::select::select_among;
+use super::{BackupError, BackupStore, Progress};
+use crate::env::net::BoxFuture;
+use crate::tiered::RequestError;
+use crate::types::{Ms, WriteBug};
+
+/// A run that has written nothing for this long is no longer running.
+const ABANDONED_AFTER_MS: Ms = 7 * 86_400_000;
+const DELETIONS_IN_FLIGHT: usize = 16;
+/// This many deletions in a row that fail after their retries mean that the store is down.
+const FAILURES_IN_A_ROW_MAX: usize = 16;
+const ERRORS_MAX: usize = 20;
+const LISTINGS_MAX: usize = 5;
+/// The suffix of a file that a store in a directory has not finished writing.
+const UNFINISHED_SUFFIX: &str = ".partial";
+
+#[derive(Clone, Copy, Debug)]
+pub struct PruneOptions {
+    /// The points of at most this age stay.
+    pub keep_ms: Ms,
+    pub is_dry_run: bool,
+}
+
+/// After a dry run it has what would be deleted.
+#[derive(Debug, Default, Serialize)]
+pub struct PruneReport {
+    #[serde(rename = "dry_run")]
+    pub is_dry_run: bool,
+    /// The complete points that are left.
+    pub kept_points: usize,
+    pub deleted_points: usize,
+    pub deleted_checkpoints: usize,
+    /// Data objects, index pages and unfinished files.
+    pub deleted_objects: u64,
+    /// With the manifests.
+    pub deleted_bytes: u64,
+    /// The objects that are left because their deletion failed. The backup is intact, and a later prune tries again.
+    pub failed_deletions: u64,
+    /// The errors of the first failed deletions.
+    pub errors: Vec<String>,
+}
+
+pub fn prune<'a>(
+    store: &'a BackupStore,
+    options: PruneOptions,
+    progress: &'a Progress,
+) -> BoxFuture<'a, Result<PruneReport, BackupError>> {
+    Box::pin(run(store, options, progress))
+}
+
+async fn run(
+    store: &BackupStore,
+    options: PruneOptions,
+    progress: &Progress,
+) -> Result<PruneReport, BackupError> {
+    let (now, points) = (store.env().clock.now(), store.existing_points().await?);
+    let latest = Vec::from_iter(select_among(store, &points, None).await?.manifests.iter().map(|it| it.id));
+    let expired = expired(&points, &latest, now, options.keep_ms);
+
+    // An unreadable point stops the command before it deletes the older points, which may be the only usable ones.
+    let mut marks = Marks::default();
+    let kept = marks.add_listed(store, &expired, progress).await?;
+    let released = released(store, &expired, &points, progress).await?;
+
+    let report = PruneReport { is_dry_run: options.is_dry_run, ..PruneReport::default() };
+    let mut deleter = Deleter { store, progress, report };
+    progress.begin("Deleting manifests", expired.len() as u64);
+    for is_partial in [false, true] {
+        let keys = Vec::from_iter(expired.iter().filter(|it| it.is_partial == is_partial).map(|it| it.key()));
+        let deleted = deleter.delete(Box::new(keys.into_iter())).await? as usize;
+        let report = &mut deleter.report;
+        *if is_partial { &mut report.deleted_checkpoints } else { &mut report.deleted_points } = deleted;
+    }
+    let kept =
+        if options.is_dry_run { kept } else { marks.add_listed(store, &BTreeSet::new(), progress).await? };
+    deleter.report.kept_points = kept.iter().filter(|it| !it.is_partial).count();
+
+    progress.begin("Listing objects", 0);
+    let (count, garbage) = garbage(store, &marks.objects, &released, now).await?;
+    progress.begin("Deleting objects", count);
+    deleter.report.deleted_objects = deleter.delete(garbage).await?;
+    Ok(deleter.report)
+}
+
+/// The manifests to delete. `latest` are the points that a restore without `--at` uses.
+fn expired(points: &[PointId], latest: &[PointId], now: Ms, keep_ms: Ms) -> BTreeSet<PointId> {
+    let (mut continued, mut expired) = (BTreeSet::new(), BTreeSet::new());
+    for id in points.iter().rev() {
+        let (is_last, age) = (continued.insert(id.series), now.saturating_sub(id.time));
+        let stays = match id.is_partial {
+            true => is_last && age <= keep_ms.max(ABANDONED_AFTER_MS),
+            false => age <= keep_ms || latest.contains(id),
+        };
+        if !stays {
+            expired.insert(*id);
+        }
+    }
+    expired
+}
+
+/// The objects that stay.
+#[derive(Default)]
+struct Marks {
+    points: BTreeSet<PointId>,
+    needs: Needs,
+    objects: ObjectSet,
+}
+
+impl Marks {
+    /// Lists the manifests, marks what all but `ignored` need, and returns them.
+    async fn add_listed(
+        &mut self,
+        store: &BackupStore,
+        ignored: &BTreeSet<PointId>,
+        progress: &Progress,
+    ) -> Result<Vec<PointId>, BackupError> {
+        for _ in 0..LISTINGS_MAX {
+            let mut listed = store.existing_points().await?;
+            listed.retain(|id| !ignored.contains(id));
+            let skipped = if WriteBug::PruneMarksOnlyLastPoint.is_planted() {
+                listed.len().saturating_sub(1)
+            } else {
+                0
+            };
+            let new = listed[skipped..].iter().copied().filter(|id| !self.points.contains(id)).collect();
+            // A manifest that has vanished may have a successor that this listing lacks.
+            if self.add(store, new, progress).await.map_err(stopped)? {
+                return Ok(listed);
+            }
+        }
+        let url = store.url();
+        Err(BackupError::Unavailable(format!(
+            "manifests keep vanishing from {url}. Check that only one prune is running"
+        )))
+    }
+
+    /// Returns false if a manifest no longer exists.
+    async fn add(
+        &mut self,
+        store: &BackupStore,
+        points: Vec<PointId>,
+        progress: &Progress,
+    ) -> Result<bool, BackupError> {
+        progress.begin("Reading the points that stay", points.len() as u64);
+        let (mut manifests, mut has_all) = (marks::manifests(store, points), true);
+        while let Some((id, manifest)) = manifests.next().await {
+            match manifest {
+                Err(BackupError::Missing { .. }) => has_all = false,
+                manifest => {
+                    self.needs.add(&manifest?);
+                    self.points.insert(id);
+                }
+            }
+            progress.advance(1, 0);
+        }
+        // A page that is already marked is read again, because the new points may need more of its objects.
+        let pages = Vec::from_iter(std::mem::take(&mut self.needs.pages));
+        progress.begin("Reading their index", pages.len() as u64);
+        let mut pages = marks::pages(store, pages);
+        while let Some((reference, page)) = pages.next().await {
+            self.objects.insert(reference.object.id());
+            for object in page?.objects.iter().filter(|it| self.needs.includes(it)) {
+                self.objects.insert(object.object.id());
+            }
+            progress.advance(1, 0);
+        }
+        Ok(has_all)
+    }
+}
+
+fn stopped(error: BackupError) -> BackupError {
+    match error {
+        BackupError::Missing { .. } | BackupError::Corrupt { .. } => BackupError::Rejected(format!(
+            "{error}. A point that stays needs it, so no records were deleted. Find the affected points with `ottla backup verify`, and \
+             repair the object or delete their manifests"
+        )),
+        other => other,
+    }
+}
+
+/// The objects that the expired manifests refer to. What an unreadable one refers to is left to [`ABANDONED_AFTER_MS`].
+async fn released(
+    store: &BackupStore,
+    expired: &BTreeSet<PointId>,
+    points: &[PointId],
+    progress: &Progress,
+) -> Result<ObjectSet, BackupError> {
+    // The run of a checkpoint may still be writing, and need the checkpoint's objects.
+    let finished: BTreeSet<RunId> = points.iter().filter(|it| !it.is_partial).map(|it| it.run).collect();
+    let ids = Vec::from_iter(expired.iter().copied().filter(|it| finished.contains(&it.run)));
+    progress.begin("Reading the expired points", ids.len() as u64);
+    let (mut manifests, mut pages) = (marks::manifests(store, ids), BTreeSet::new());
+    while let Some((_, manifest)) = manifests.next().await {
+        pages.extend(if_readable(manifest)?.into_iter().flat_map(|it| it.pages));
+        progress.advance(1, 0);
+    }
+    progress.begin("Reading their index", pages.len() as u64);
+    let (mut pages, mut objects) = (marks::pages(store, Vec::from_iter(pages)), ObjectSet::default());
+    while let Some((reference, page)) = pages.next().await {
+        objects.insert(reference.object.id());
+        for object in if_readable(page)?.unwrap_or_default().objects {
+            objects.insert(object.object.id());
+        }
+        progress.advance(1, 0);
+    }
+    Ok(objects)
+}
+
+fn if_readable<T>(result: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
+    match result {
+        Err(BackupError::Missing { .. } | BackupError::Corrupt { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+type Keys = Box<dyn Iterator<Item = String> + Send>;
+
+/// The number and the keys of the unmarked objects that are `released`, or that belong to an abandoned run. Foreign keys stay.
+async fn garbage(
+    store: &BackupStore,
+    marked: &ObjectSet,
+    released: &ObjectSet,
+    now: Ms,
+) -> Result<(u64, Keys), BackupError> {
+    let (mut active, mut unfinished) = (BTreeSet::new(), BTreeMap::new());
+    let mut note = |key: &str, run: RunId, modified: Ms| {
+        // The store's clock may be wrong, so the start of the run counts too.
+        if now.saturating_sub(modified.max(run.began)) <= ABANDONED_AFTER_MS {
+            active.insert(run);
+        }
+        if key.ends_with(UNFINISHED_SUFFIX) {
+            unfinished.insert(key.to_owned(), run);
+        }
+    };
+    let mut unmarked = [Directory::Data, Directory::Index].map(|it| (it, ObjectSet::default()));
+    for (directory, objects) in &mut unmarked {
+        let visit = |key: &str, modified| {
+            let name = key.strip_suffix(UNFINISHED_SUFFIX);
+            if let Some(id) = ObjectId::parse(name.unwrap_or(key), *directory) {
+                note(key, id.run, modified);
+                if name.is_none() && !marked.contains(id) {
+                    objects.insert(id);
+                }
+            }
+        };
+        store.list(directory.name(), visit).await?;
+    }
+    let visit = |key: &str, modified| {
+        if let Some(id) = PointId::parse(key.strip_suffix(UNFINISHED_SUFFIX).unwrap_or(key)) {
+            note(key, id.run, modified);
+        }
+    };
+    store.list(POINTS_DIRECTORY, visit).await?;
+    unfinished.retain(|_, run| !active.contains(run));
+    let mut count = unfinished.len() as u64;
+    for (_, objects) in &mut unmarked {
+        let ids = std::mem::take(objects).into_ids();
+        for id in ids.filter(|id| released.contains(*id) || !active.contains(&id.run)) {
+            count += u64::from(objects.insert(id));
+        }
+    }
+    let keys =
+        unmarked.into_iter().flat_map(|(directory, set)| set.into_ids().map(move |id| id.key(directory)));
+    Ok((count, Box::new(keys.chain(unfinished.into_keys()))))
+}
+
+struct Deleter<'a> {
+    store: &'a BackupStore,
+    progress: &'a Progress,
+    report: PruneReport,
+}
+
+impl Deleter<'_> {
+    /// Returns how many objects it has deleted. It fails only if the store is down.
+    async fn delete(&mut self, keys: Keys) -> Result<u64, BackupError> {
+        let (store, is_dry_run) = (self.store, self.report.is_dry_run);
+        let deletions = stream::iter(keys).map(move |key| delete_one(store, key, is_dry_run));
+        let (mut deletions, mut deleted, mut failures) =
+            (deletions.buffered(DELETIONS_IN_FLIGHT).boxed(), 0, 0);
+        while let Some(result) = deletions.next().await {
+            self.progress.advance(1, 0);
+            failures = if result.as_ref().is_err_and(|it| it.is_transient) { failures + 1 } else { 0 };
+            match result {
+                Ok(bytes) => {
+                    (deleted, self.report.deleted_bytes) = (deleted + 1, self.report.deleted_bytes + bytes)
+                }
+                Err(failure) if failures >= FAILURES_IN_A_ROW_MAX => return Err(failure.into()),
+                Err(failure) => {
+                    self.report.failed_deletions += 1;
+                    if self.report.errors.len() < ERRORS_MAX {
+                        self.report.errors.push(failure.error.to_string());
+                    }
+                }
+            }
+        }
+        Ok(deleted)
+    }
+}
+
+/// Returns the object's size.
+async fn delete_one(store: &BackupStore, key: String, is_dry_run: bool) -> Result<u64, RequestError> {
+    let size = store.size(&key).await?;
+    if !is_dry_run {
+        store.delete(&key).await?;
+    }
+    Ok(size.unwrap_or(0))
+}
+
+#[cfg(test)]
+#[path = "prune_test.rs"]
+mod tests;
