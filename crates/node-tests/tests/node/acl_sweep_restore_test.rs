@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::node::data_acls::{ALICE, BOB, SECURED, allow, connect};
-use crate::node::test_node::{make_topic, on_a_node_with, records};
+use crate::node::test_node::{on_a_node_with, records};
 use crate::schema::messages::restore::{AlterRestoreRequest, LogPiece, RestoreLogsRequest};
 use crate::schema::restore::{NewRestore, RestoreChange, RestoreCommand, RestoreOrigin};
 use crate::security::acl::{Operation, Resource};
@@ -18,7 +18,9 @@ async fn command(client: &mut Client, command: &RestoreCommand) -> Result<Value,
 }
 
 async fn change(client: &mut Client, change: &RestoreChange) -> Option<ErrorCode> {
-    command(client, &RestoreCommand::Change { change: change.clone(), validate_only: false }).await.err()
+    let result =
+        command(client, &RestoreCommand::Change { change: change.clone(), validate_only: false }).await;
+    result.inspect(|it| assert_eq!(it["changed"][0], "r", "{it}")).err()
 }
 
 async fn append(client: &mut Client, topic: TopicId) -> ErrorCode {
@@ -33,8 +35,8 @@ fn a_restore_needs_alter_on_the_cluster_and_create_and_write_on_the_topic() {
         let (alice, bob) = (&mut connect(&machine, ALICE).await, &mut connect(&machine, BOB).await);
         let id_of = |name| machine.node().unwrap().image().topics().id_of(name);
         let begin = RestoreChange::Begin(vec![NewRestore {
-            name: "t".to_owned(),
-            origin: RestoreOrigin { point: "p".to_owned(), topic: "t".to_owned(), at: 0 },
+            name: "r".to_owned(),
+            origin: RestoreOrigin { point: "p".to_owned(), topic: "r".to_owned(), at: 0 },
             partition_count: 1,
             replication_factor: 1,
             leader_epoch: 0,
@@ -49,7 +51,7 @@ fn a_restore_needs_alter_on_the_cluster_and_create_and_write_on_the_topic() {
             allow(&mut admin, "alice", operation, Resource::Topic("*")).await;
         }
         assert_eq!(change(alice, &begin).await, None);
-        let id = id_of("t");
+        let id = id_of("r");
         assert_eq!(
             (append(bob, id).await, append(alice, id).await),
             (TopicAuthorizationFailed, ErrorCode::None)
@@ -60,11 +62,10 @@ fn a_restore_needs_alter_on_the_cluster_and_create_and_write_on_the_topic() {
                 (Some(TopicAuthorizationFailed), None)
             );
         }
-        let sees_topic = |target: Result<Value, _>| target.unwrap()["topics"].get("t").is_some();
+        let sees_topic = |target: Result<Value, _>| target.unwrap()["topics"].get("r").is_some();
         assert!(sees_topic(command(alice, &RestoreCommand::Describe).await));
         assert!(!sees_topic(command(bob, &RestoreCommand::Describe).await));
         // No right opens this way into another topic.
-        make_topic(&mut admin, "ordinary").await;
-        assert_eq!(append(&mut admin, id_of("ordinary")).await, PolicyViolation);
+        assert_eq!(append(&mut admin, id_of("t")).await, PolicyViolation);
     });
 }

@@ -111,7 +111,7 @@ fn an_unfinished_restore_is_read_only_keeps_its_records_and_is_no_mirror() {
         assert!(!health::diagnose(&source.admin).await.unwrap().has(Code::RestoreUnfinished));
         sleep(Duration::from_secs(700)).await;
         assert_eq!(log.log_offsets(), (5, 5));
-        assert_eq!(produced(source, records(1)).await, Ok(5));
+        assert_eq!(produced(source, batch(BatchBuilder::new(0))).await, Ok(5));
     });
 }
 
