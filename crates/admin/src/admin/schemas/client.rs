@@ -35,7 +35,7 @@ impl Setting {
 }
 
 /// Rejects the names that vanish from a URL's path: a request for one subject would then change the whole registry.
-pub(super) fn segment(subject: &str) -> Result<String, AdminError> {
+pub fn segment(subject: &str) -> Result<String, AdminError> {
     if matches!(subject.trim(), "" | "." | "..") {
         return Err(AdminError::Usage(format!(
             "Invalid subject \"{subject}\": use a name such as orders-value"

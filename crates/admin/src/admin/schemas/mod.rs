@@ -8,6 +8,7 @@ pub mod diff;
 mod document;
 mod encoder;
 pub mod http;
+mod log;
 mod references;
 #[cfg(test)]
 mod schemas_test;
@@ -17,8 +18,10 @@ pub mod takeover;
 mod takeover_test;
 mod transport;
 
-pub use client::{SchemaClient, Setting, if_found};
+pub use client::{SchemaClient, Setting, if_found, segment};
 pub use decoder::RecordDecoder;
 pub(crate) use document::SchemaReference;
 pub use document::{SchemaDocument, SchemaEntry, detect_type};
 pub use encoder::RecordEncoder;
+pub use log::read_log;
+pub use transport::call_registry;

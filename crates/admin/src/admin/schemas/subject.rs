@@ -3,7 +3,7 @@
 use crate::admin::record::conversion::RecordPart;
 
 /// The context with its leading dot, or an empty text if the subject names none.
-pub(super) fn context(subject: &str) -> &str {
+pub fn context(subject: &str) -> &str {
     subject
         .strip_prefix(':')
         .filter(|it| it.starts_with('.'))

@@ -23,7 +23,7 @@ const LISTED_MAX: usize = 1_000_000;
 const UNLISTED_ID_DISTANCE_MAX: i32 = 50;
 const VALUE_BYTES_MAX: usize = 300;
 /// The settings that decide look-ups and registrations, with the value that a missing one has.
-const SETTINGS: [(&str, &str); 12] = [
+pub const SETTINGS: [(&str, &str); 12] = [
     ("compatibilityLevel", "BACKWARD"),
     ("compatibilityPolicy", "STRICT"),
     ("compatibilityGroup", ""),

@@ -30,32 +30,35 @@ impl Transport for AdminClient {
         path: &'a str,
         body: &'a str,
     ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
-        Box::pin(async move {
-            // Sending copies the body several times, and the console runs in the broker's process. The error code is the registry's own.
-            if body.len() > REGISTRY_BODY_BYTES_MAX {
-                let message = format!(
-                    "The request body exceeds the limit of {REGISTRY_BODY_BYTES_MAX} bytes: it has {} bytes with JSON escapes",
-                    body.len()
-                );
-                return interpret(
-                    422,
-                    json!({"error_code": 42209, "message": message}).to_string().as_bytes(),
-                    &[],
-                );
-            }
-            let body = Bytes::copy_from_slice(body.as_bytes());
-            let request =
-                SchemaRegistryCallRequest { method: method.to_owned(), path: path.to_owned(), body };
-            let response = self.call_private(Target::Any, &request).await.map_err(|error| match error {
-                AdminError::Disconnected(why) => AdminError::Disconnected(format!(
-                    "{why}. For an outside registry, commands take --schema-registry URL"
-                )),
-                other => other,
-            })?;
-            KafkaError::check(response.error_code, Some("The broker does not serve the schema registry"))?;
-            interpret(response.status.unsigned_abs(), &response.body, &[])
-        })
+        Box::pin(call_registry(self, method, path, body))
     }
+}
+
+/// One request to the cluster's own registry. Unlike those of [`Transport`], the future is `Send`.
+pub async fn call_registry(
+    client: &AdminClient,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<Value, AdminError> {
+    // Sending copies the body several times, and the console runs in the broker's process. The error code is the registry's own.
+    if body.len() > REGISTRY_BODY_BYTES_MAX {
+        let message = format!(
+            "The request body exceeds the limit of {REGISTRY_BODY_BYTES_MAX} bytes: it has {} bytes with JSON escapes",
+            body.len()
+        );
+        return interpret(422, json!({"error_code": 42209, "message": message}).to_string().as_bytes(), &[]);
+    }
+    let body = Bytes::copy_from_slice(body.as_bytes());
+    let request = SchemaRegistryCallRequest { method: method.to_owned(), path: path.to_owned(), body };
+    let response = client.call_private(Target::Any, &request).await.map_err(|error| match error {
+        AdminError::Disconnected(why) => AdminError::Disconnected(format!(
+            "{why}. For an outside registry, commands take --schema-registry URL"
+        )),
+        other => other,
+    })?;
+    KafkaError::check(response.error_code, Some("The broker does not serve the schema registry"))?;
+    interpret(response.status.unsigned_abs(), &response.body, &[])
 }
 
 pub(super) fn malformed() -> AdminError {
