@@ -405,6 +405,15 @@ def test_a_mirror_keeps_the_offsets_and_fails_over(broker, topic, cluster):
     assert [(it.offset(), it.value()) for it in records(cluster, events)] == list(enumerate([*VALUES, b"after"]))
 
 
+def test_a_backup_is_restored_into_a_larger_cluster(broker, topic, cluster, tmp_path):
+    events, target = topic(), Site(cluster)
+    fill(broker, events, VALUES)
+    Site(broker).run(f"backup create {tmp_path} --topics {events}")
+    target.run(f"backup restore {tmp_path} --replication-factor 3 --no-schemas --yes")
+    fill(cluster, events, [b"after"])
+    assert [(it.offset(), it.value()) for it in records(cluster, events)] == list(enumerate([*VALUES, b"after"]))
+
+
 def test_a_leader_failover_loses_and_duplicates_nothing(cluster, name):
     events, load = under_load(cluster, name)
     leader = cluster.until_led(events)

@@ -48,6 +48,7 @@ pub use facade::{
     share_partition, storage, telemetry, types, wire,
 };
 use ottla_admin::admin;
+use ottla_backup::backup;
 #[cfg(feature = "schema-registry")]
 use ottla_formats::schema_format;
 #[cfg(all(feature = "schema-registry", fuzzing))]

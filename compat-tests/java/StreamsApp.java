@@ -1,8 +1,17 @@
+import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Properties;
+import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -26,6 +35,8 @@ import org.apache.kafka.streams.state.BuiltInDslStoreSuppliers;
  *   --topology join            --input LEFT,RIGHT: records of both that have the same key and about the same time, as "left/right"
  *   --group-protocol classic | streams
  *   --standby N  --set KEY=VALUE (as often as needed)
+ *   --set schema.registry.url=URL  --set basic.auth.user.info=USER:PASSWORD
+ *                              the values of wordcount are Avro records with one short string, in the registry's wire format
  *
  * Says on standard output, a line each: "state OLD NEW"; "failed WHY" when a thread ends (another takes its place);
  * "closed" at the end. It ends in order on SIGTERM and when its standard input ends, so it does not outlive its driver.
@@ -52,7 +63,7 @@ public final class StreamsApp {
         }
         Properties properties = properties(options);
         properties.putAll(settings);
-        KafkaStreams streams = new KafkaStreams(topology(options), properties);
+        KafkaStreams streams = new KafkaStreams(topology(options, values(settings)), properties);
         streams.setStateListener((now, before) -> {
             say("state " + before + " " + now);
             if (now == KafkaStreams.State.ERROR) {
@@ -92,12 +103,44 @@ public final class StreamsApp {
         return properties;
     }
 
-    private static Topology topology(Map<String, String> options) {
+    /** Reads a value only if the registry has the input's schema under its id, and registers the schema of the output. */
+    private static Serde<String> values(Properties settings) {
+        String registry = settings.getProperty("schema.registry.url");
+        if (registry == null) {
+            return Serdes.String();
+        }
+        String login = "Basic " + Base64.getEncoder().encodeToString(settings.getProperty("basic.auth.user.info").getBytes(StandardCharsets.UTF_8));
+        HttpClient client = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+        String schema = "{'type':'record','name':'Text','fields':[{'name':'text','type':'string'}]}".replace("'", "\\\"");
+        String registered = call(client, login, HttpRequest.newBuilder(URI.create(registry + "/subjects/counts-value/versions"))
+            .header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString("{\"schema\":\"" + schema + "\"}")));
+        int outputId = Integer.parseInt(registered.replaceAll("(?s).*\"id\": ?(\\d+).*", "$1"));
+        return Serdes.serdeFrom(
+            (topic, text) -> ByteBuffer.allocate(6 + text.length()).put((byte) 0).putInt(outputId).put((byte) (2 * text.length()))
+                .put(text.getBytes(StandardCharsets.US_ASCII)).array(),
+            (topic, bytes) -> {
+                String found = call(client, login, HttpRequest.newBuilder(URI.create(registry + "/schemas/ids/" + ByteBuffer.wrap(bytes).getInt(1))));
+                if (!found.contains("input")) {
+                    throw new IllegalStateException("the id names another schema: " + found);
+                }
+                return new String(bytes, 6, bytes.length - 6, StandardCharsets.US_ASCII);
+            });
+    }
+
+    private static String call(HttpClient client, String login, HttpRequest.Builder request) {
+        try {
+            return client.send(request.header("Authorization", login).build(), HttpResponse.BodyHandlers.ofString()).body();
+        } catch (IOException | InterruptedException e) {
+            throw new IllegalStateException(e);
+        }
+    }
+
+    private static Topology topology(Map<String, String> options, Serde<String> values) {
         StreamsBuilder builder = new StreamsBuilder();
         String[] inputs = options.get("--input").split(",");
         String output = options.get("--output");
         String topology = options.get("--topology");
-        KStream<String, String> input = builder.stream(inputs[0], Consumed.with(Serdes.String(), Serdes.String()));
+        KStream<String, String> input = builder.stream(inputs[0], Consumed.with(Serdes.String(), values));
         switch (topology) {
             case "wordcount":
                 input.flatMapValues(line -> Arrays.asList(line.trim().split("\\s+")))
@@ -105,7 +148,7 @@ public final class StreamsApp {
                     .count(Materialized.as("counts"))
                     .toStream()
                     .mapValues(String::valueOf)
-                    .to(output, Produced.with(Serdes.String(), Serdes.String()));
+                    .to(output, Produced.with(Serdes.String(), values));
                 break;
             case "join":
                 KStream<String, String> right = builder.stream(inputs[1], Consumed.with(Serdes.String(), Serdes.String()));

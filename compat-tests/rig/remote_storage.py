@@ -1,5 +1,6 @@
 """A MinIO server on loopback, a minimal S3 client for it, and the offsets of a tiered partition."""
 import atexit
+import base64
 import hashlib
 import hmac
 import http.client
@@ -71,10 +72,10 @@ class Minio:
     def connect(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
 
-    def signed_headers(self, method: str, path: str, query: str = "") -> dict[str, str]:
-        """Signature Version 4 for a request without a body. `path` and `query` must be in canonical form."""
-        now, body_hash = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256().hexdigest()
-        headers = {"host": self.address, "x-amz-content-sha256": body_hash, "x-amz-date": now}
+    def signed_headers(self, method: str, path: str, query: str = "", body: bytes = b"", more: dict[str, str] | None = None) -> dict[str, str]:
+        """Signature Version 4. `path`, `query` and the headers in `more` must be in canonical form."""
+        now, body_hash = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256(body).hexdigest()
+        headers = dict(sorted({"host": self.address, "x-amz-content-sha256": body_hash, "x-amz-date": now, **(more or {})}.items()))
         names, scope = ";".join(headers), f"{now[:8]}/{REGION}/s3/aws4_request"
         request = "\n".join([method, path, query, *(f"{name}:{value}" for name, value in headers.items()), "", names, body_hash])
         key = f"AWS4{SECRET_KEY}".encode()
@@ -82,11 +83,12 @@ class Minio:
             key = hmac.digest(key, part.encode(), "sha256")
         return headers | {"authorization": f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope}, SignedHeaders={names}, Signature={key.hex()}"}
 
-    def request(self, method: str, path: str, parameters: dict[str, str] | None = None) -> tuple[int, bytes]:
+    def request(self, method: str, path: str, parameters: dict[str, str] | None = None, body: bytes = b"",
+                headers: dict[str, str] | None = None) -> tuple[int, bytes]:
         path, query = quote(path), "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted((parameters or {}).items()))
         connection = self.connect()
         try:
-            connection.request(method, f"{path}?{query}" if query else path, headers=self.signed_headers(method, path, query))
+            connection.request(method, f"{path}?{query}" if query else path, body, self.signed_headers(method, path, query, body, headers))
             response = connection.getresponse()
             return response.status, response.read()
         finally:
@@ -97,8 +99,15 @@ class Minio:
         assert status in (200, 204), f"{method} {path} returned {status}: {body!r}"
         return body
 
-    def create_bucket(self, bucket: str) -> None:
-        self.ok("PUT", f"/{bucket}")
+    def create_bucket(self, bucket: str, is_locked: bool = False) -> None:
+        """With object lock, no version of an object can be deleted for a day."""
+        responses = [self.request("PUT", f"/{bucket}", headers={"x-amz-bucket-object-lock-enabled": "true"} if is_locked else {})]
+        if is_locked:
+            rule = (b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
+                    b"<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+            checksum = base64.b64encode(hashlib.md5(rule).digest()).decode()
+            responses.append(self.request("PUT", f"/{bucket}", {"object-lock": ""}, rule, {"content-md5": checksum}))
+        assert all(status == 200 for status, _ in responses), responses
 
     def objects(self, bucket: str) -> list[S3Object]:
         """All objects of a bucket, in the order of their keys."""

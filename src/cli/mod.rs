@@ -112,6 +112,8 @@ enum Command {
     /// Check the logs of a stopped node for corruption, and repair them
     #[command(name = "repair", alias = "mend")]
     Mend(mend::MendArgs),
+    /// Back up a cluster to a bucket or a directory, and restore it to a point in time
+    Backup(commands::backup::BackupArgs),
     /// Copy topics from another cluster, and switch over to the copies
     #[command(alias = "mirrors")]
     Mirror(commands::mirror::MirrorArgs),
@@ -243,6 +245,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         Command::Format(args) => format::run(&env, &args, &environment, &mut |line| println!("{line}")),
         Command::Info(args) => info::run(&env, &args.config, &environment, &mut |line| println!("{line}")),
         Command::Mend(args) => mend::run(&env, &args, &environment, &mut |line| println!("{line}")),
+        Command::Backup(args) => Ok(commands::backup::run(&env, &environment, &args)),
         Command::Migrate(args) => Ok(migrate::run(&env, &environment, &args)),
         Command::Produce(args) => Ok(commands::produce::run(&env, &environment, &args)),
         Command::Consume(args) => Ok(commands::consume::run(&env, &environment, &args)),

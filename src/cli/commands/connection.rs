@@ -38,6 +38,16 @@ pub(in crate::cli) struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
+    /// Whether the command line itself names a cluster.
+    pub(super) fn names_cluster(&self) -> bool {
+        self.names_servers() || self.command_config.is_some() || self.profile.is_some()
+    }
+
+    fn names_servers(&self) -> bool {
+        self.bootstrap_server.is_some()
+            || self.command_property.iter().any(|it| it.trim_start().starts_with("bootstrap.servers"))
+    }
+
     pub(in crate::cli) fn settings(
         &self,
         env: &Env,
@@ -98,12 +108,8 @@ impl ConnectionArgs {
             ))),
             // The credentials of the default profile must not be sent to another cluster.
             (None, _)
-                if self.bootstrap_server.is_some()
+                if self.names_servers()
                     || self.skips_default_profile
-                    || self
-                        .command_property
-                        .iter()
-                        .any(|it| it.trim_start().starts_with("bootstrap.servers"))
                     || self.variable(environment, "OTTLA_BOOTSTRAP_SERVER").is_some() =>
             {
                 Ok(None)

@@ -11,12 +11,14 @@ use super::{CommonArgs, Context, json, record_format};
 use crate::admin::AdminError;
 use crate::admin::record::records;
 use crate::admin::segment_scan::{SegmentReader, base_offset, find_segments};
+use crate::backup::dump::{self, Dump};
 use crate::cli::Environment;
 use crate::env::Env;
+use crate::env::disk::{OpenMode, read_file};
 use crate::storage::{StorageError, check_for_lost_records};
-use crate::telemetry::text::{counted, escaped, json_line, json_value};
+use crate::telemetry::text::{counted, escaped, json_escaped, json_line, json_value};
 use crate::types::Offset;
-use crate::wire::batch::Batch;
+use crate::wire::batch::{Batch, batches};
 use crate::wire::compress::Codec;
 use crate::wire::control::ControlType;
 
@@ -31,9 +33,9 @@ pub(in crate::cli) struct LogArgs {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Print the batches of segment files
+    /// Print the batches of segment files, or the objects of a backup
     Dump {
-        /// Segment files, partition directories or log directories
+        /// Segment files, partition directories, log directories, or files of a backup
         #[arg(required = true, value_name = "PATH")]
         paths: Vec<PathBuf>,
         /// Also print the records
@@ -66,6 +68,7 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
         next_offset: 0,
         problems: Vec::new(),
         buffer: Vec::new(),
+        has_backup_object: false,
     };
     let mut logs = Vec::new();
     for path in paths {
@@ -106,7 +109,7 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
     {
         return Err(AdminError::Other(format!("Cannot write the output: {error}")));
     }
-    let Scan { batches, records, problems, progress, .. } = scan;
+    let Scan { batches, records, problems, progress, has_backup_object, .. } = scan;
     drop(progress);
     let lines = problems.iter().map(|(file, position, why)| format!("{file} at position {position}: {why}"));
     if !problems.is_empty() {
@@ -123,7 +126,7 @@ fn inspect(context: &Context<'_>, action: &Action) -> Result<(), AdminError> {
         .collect();
     out.result(&json::LogVerification { segments, batches, records, problems: items }, |out| {
         lines.for_each(|line| out.line(&line));
-        let advice = if problems.is_empty() {
+        let advice = if problems.is_empty() || has_backup_object {
             ""
         } else {
             " Stop the node and run `ottla repair` to repair its logs."
@@ -151,6 +154,7 @@ struct Scan<'a> {
     /// The file, the position and the reason.
     problems: Vec<(String, u64, String)>,
     buffer: Vec<u8>,
+    has_backup_object: bool,
 }
 
 impl Scan<'_> {
@@ -163,36 +167,83 @@ impl Scan<'_> {
                 return Ok(());
             }
         };
-        let is_dump = matches!(self.action, Action::Dump { .. });
-        if is_dump && !is_json {
+        if matches!(self.action, Action::Dump { .. }) && !is_json {
             writeln!(stdout, "{}", escaped(&file))?;
+        }
+        let (opened, mut head) = (self.context.env.disk.open(path, OpenMode::Read), [0; 8]);
+        if opened.and_then(|it| it.read_at(0, &mut head)).is_ok() && dump::is_backup_object(&head) {
+            self.has_backup_object = true;
+            return self.backup_object(path, &file, stdout);
         }
         self.next_offset = self.next_offset.max(base_offset(path).unwrap_or(0));
         loop {
             let position = reader.position();
             let batch = reader.next_batch().map_err(|why| self.problems.push((file.clone(), position, why)));
             let Ok(Some(batch)) = batch else { return Ok(()) };
-            let mut records = Vec::new();
-            let problem = self.check(&batch, &mut records).err();
-            self.problems.extend(problem.clone().map(|why| (file.clone(), position, why)));
-            (self.batches, self.done_bytes) =
-                (self.batches + 1, self.done_bytes + batch.bytes().len() as u64);
-            self.progress.iter().for_each(|progress| progress.set(self.done_bytes, self.total_bytes));
-            if !is_dump {
-                continue;
+            self.batch(&batch, &file, position, stdout)?;
+        }
+    }
+
+    /// Prints the header, and then the batches of a data object. Their positions count from the start of its body.
+    fn backup_object(&mut self, path: &Path, file: &str, stdout: &mut dyn Write) -> io::Result<()> {
+        let bytes =
+            read_file(&*self.context.env.disk, path, dump::OBJECT_BYTES_MAX).map_err(|it| it.to_string());
+        let object =
+            match bytes.and_then(|it| dump::decode(file, it.into()).map_err(|error| error.to_string())) {
+                Ok(object) => object,
+                Err(why) => {
+                    self.problems.push((file.to_owned(), 0, why));
+                    return Ok(());
+                }
+            };
+        if matches!(self.action, Action::Dump { .. }) {
+            let header = json_value(&object);
+            let text = if self.context.out.is_json() { header.to_string() } else { format!("{header:#}") };
+            text.lines().try_for_each(|line| writeln!(stdout, "{}", json_escaped(line.to_owned())))?;
+        }
+        let Dump::Data { chunks } = object else { return Ok(()) };
+        for chunk in chunks {
+            let (entry, mut position) = (&chunk.entry, u64::from(chunk.entry.chunk.position));
+            self.problems.extend(chunk.error.map(|why| (file.to_owned(), position, why)));
+            if matches!(self.action, Action::Dump { .. }) && !self.context.out.is_json() {
+                writeln!(stdout, "{}-{}", escaped(&entry.topic), entry.partition)?;
             }
-            let json = batch_json(&batch, &file, position, &records, problem);
-            if is_json {
-                writeln!(stdout, "{}", json_line(&json))?;
-            } else {
-                let batch_keys = "base_offset last_offset count position size max_timestamp compression leader_epoch producer_id producer_epoch \
-                                  base_sequence transactional control crc error";
-                writeln!(stdout, "{}", pairs(&json, batch_keys))?;
-                records.iter().try_for_each(|record| {
-                    writeln!(stdout, "  {}", pairs(record, "offset timestamp control_type key value headers"))
-                })?;
+            self.next_offset = 0;
+            for batch in batches(&chunk.batches).map_while(Result::ok) {
+                self.batch(&batch, file, position, stdout)?;
+                position += batch.bytes().len() as u64;
             }
         }
+        Ok(())
+    }
+
+    fn batch(
+        &mut self,
+        batch: &Batch<'_>,
+        file: &str,
+        position: u64,
+        stdout: &mut dyn Write,
+    ) -> io::Result<()> {
+        let mut records = Vec::new();
+        let problem = self.check(batch, &mut records).err();
+        self.problems.extend(problem.clone().map(|why| (file.to_owned(), position, why)));
+        (self.batches, self.done_bytes) = (self.batches + 1, self.done_bytes + batch.bytes().len() as u64);
+        self.progress.iter().for_each(|progress| progress.set(self.done_bytes, self.total_bytes));
+        if !matches!(self.action, Action::Dump { .. }) {
+            return Ok(());
+        }
+        let json = batch_json(batch, file, position, &records, problem);
+        if self.context.out.is_json() {
+            writeln!(stdout, "{}", json_line(&json))?;
+        } else {
+            let batch_keys = "base_offset last_offset count position size max_timestamp compression leader_epoch producer_id producer_epoch \
+                              base_sequence transactional control crc error";
+            writeln!(stdout, "{}", pairs(&json, batch_keys))?;
+            records.iter().try_for_each(|record| {
+                writeln!(stdout, "  {}", pairs(record, "offset timestamp control_type key value headers"))
+            })?;
+        }
+        Ok(())
     }
 
     /// Checks the checksum, records and offsets of `batch`, and collects the records if they are to be printed.

@@ -3,6 +3,7 @@
 pub(super) mod acl_args;
 pub(super) mod acls;
 pub(super) mod apply;
+pub(super) mod backup;
 mod client_properties;
 pub(super) mod cluster;
 pub(super) mod configs;
@@ -96,9 +97,20 @@ pub(super) fn run(
     common: &CommonArgs,
     command: impl AsyncFnOnce(&Context<'_>) -> Result<(), AdminError>,
 ) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    run_on(runtime, env, environment, common, command)
+}
+
+fn run_on(
+    runtime: std::io::Result<tokio::runtime::Runtime>,
+    env: &Env,
+    environment: &Environment,
+    common: &CommonArgs,
+    command: impl AsyncFnOnce(&Context<'_>) -> Result<(), AdminError>,
+) -> ExitCode {
     let out = Output::new(common.json);
     let context = Context { env, environment, connection: &common.connection, out: &out };
-    let result = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let result = match runtime {
         Ok(runtime) => {
             let result = runtime.block_on(command(&context));
             // A name lookup or a read of stdin may still be blocked.

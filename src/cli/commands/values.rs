@@ -93,3 +93,38 @@ pub(super) fn millis<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
 pub(super) fn millis_or_unlimited(text: &str) -> Result<Ms, &'static str> {
     if text == "-1" { Ok(-1) } else { millis(text) }
 }
+
+/// As in `ottla reassign`, 0 means no throttle.
+pub(super) fn rate(text: &str) -> Result<u64, &'static str> {
+    let bytes = if text == "none" { Some(0) } else { units::parse_bytes(text) };
+    bytes.and_then(|it| it.try_into().ok()).ok_or("use bytes per second, such as 50MB, or none")
+}
+
+/// Splits at the commas that are no part of a regular expression.
+pub(super) fn patterns(flags: &[String]) -> Vec<String> {
+    let mut patterns = Vec::new();
+    for flag in flags {
+        let (mut depth, mut is_escaped) = (0_usize, false);
+        let parts = flag.split(|c| {
+            match c {
+                _ if is_escaped => is_escaped = false,
+                '\\' => is_escaped = true,
+                '(' | '[' | '{' => depth += 1,
+                ')' | ']' | '}' => depth = depth.saturating_sub(1),
+                _ => return c == ',' && depth == 0,
+            }
+            false
+        });
+        patterns.extend(parts.map(|it| it.trim().to_owned()));
+    }
+    patterns
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn commas_inside_a_pattern_do_not_split_it() {
+        let flags = [r"a, b{1,2},c\,d".to_owned(), "[,]".to_owned()];
+        assert_eq!(super::patterns(&flags), ["a", "b{1,2}", r"c\,d", "[,]"]);
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::settings::{SourceArgs, TopicsArg, rate};
+use super::settings::{SourceArgs, TopicsArg};
 use crate::admin::mirrors::{self, Progress, Verification, VerifyRequest};
 use crate::admin::text::bytes;
 use crate::admin::{AdminClient, AdminError};
@@ -28,7 +28,7 @@ pub(super) struct VerifyArgs {
     #[arg(long)]
     acls: bool,
     /// Bytes per second from each cluster, or none [default: the mirror's throttle, or else 100MB]
-    #[arg(long, value_name = "RATE", value_parser = rate)]
+    #[arg(long, value_name = "RATE", value_parser = values::rate)]
     throttle: Option<u64>,
     /// How long the mirror gets to copy what the source has just changed
     #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = values::duration)]

@@ -1,0 +1,166 @@
+//! `ottla backup list`, `verify` and `prune`, which need no cluster.
+
+use serde::Serialize;
+
+use super::{failure, size, watched};
+use crate::admin::{AdminError, text};
+use crate::backup::list::{self, ListedPoint, PointList};
+use crate::backup::prune::{self, PruneOptions, PruneReport};
+use crate::backup::verify::{self, VerifyOptions, VerifyReport};
+use crate::backup::{BackupStore, Progress};
+use crate::cli::commands::Context;
+use crate::cli::commands::output::{Confirmation, Output};
+use crate::schema::mirror::NameFilter;
+use crate::telemetry::text::counted;
+use crate::types::Ms;
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    url: &'a str,
+    first_point: Option<&'a str>,
+    omitted: usize,
+    points: Vec<Point<'a>>,
+}
+
+#[derive(Serialize)]
+struct Point<'a> {
+    point: &'a str,
+    time_ms: Ms,
+    object: &'a str,
+    #[serde(flatten)]
+    summary: Option<&'a list::PointSummary>,
+    error: Option<&'a str>,
+}
+
+pub(super) async fn list(cx: &Context<'_>, store: &BackupStore, limit: usize) -> Result<(), AdminError> {
+    let PointList { url, omitted, first_time, points } =
+        list::list(store, Some(limit).filter(|it| *it > 0)).await.map_err(failure)?;
+    if let Some(last) = points.last().filter(|it| it.id.is_partial) {
+        cx.out.note(&format!("A copy is unfinished. It saved its progress at {}", last.time));
+    }
+    let points = points.iter().filter(|it| !it.id.is_partial).map(
+        |ListedPoint { id, time, object, summary, error }| Point {
+            point: time,
+            time_ms: id.time,
+            object,
+            summary: summary.as_ref(),
+            error: error.as_deref(),
+        },
+    );
+    let listed = Listed { url: &url, first_point: first_time.as_deref(), omitted, points: points.collect() };
+    for error in listed.points.iter().filter_map(|it| it.error) {
+        cx.out.set_failed();
+        cx.out.note(&format!("ottla: {error}"));
+    }
+    cx.out.result(&listed, |out| {
+        let rows = listed.points.iter().filter_map(|point| {
+            let it = point.summary?;
+            let lost: u64 =
+                it.gaps.iter().filter(|gap| gap.is_loss).map(|gap| gap.to.abs_diff(gap.from)).sum();
+            let [topics, partitions, groups] =
+                [it.topics, it.partitions, it.groups].map(|count| count.to_string());
+            let (added, selection) = (size(it.added_bytes), selection(&it.selection));
+            Some(vec![point.point.to_owned(), topics, partitions, groups, added, lost.to_string(), selection])
+        });
+        out.table(&["POINT", "TOPICS", "PARTITIONS", "GROUPS", "ADDED", "LOST-OFFSETS", "SELECTION"], rows);
+        if let Some(first) = listed.first_point.filter(|_| omitted > 0) {
+            out.note(&format!("The points go back to {first}. --limit 0 shows the other {omitted}"));
+        }
+    });
+    Ok(())
+}
+
+fn selection(filter: &NameFilter) -> String {
+    let included = if filter.include.is_empty() { "all".to_owned() } else { filter.include.join(",") };
+    if filter.exclude.is_empty() {
+        included
+    } else {
+        format!("{included} except {}", filter.exclude.join(","))
+    }
+}
+
+#[derive(Serialize)]
+struct Verified<'a> {
+    ok: bool,
+    #[serde(flatten)]
+    report: &'a VerifyReport,
+}
+
+pub(super) async fn verify(cx: &Context<'_>, store: &BackupStore, at: Option<Ms>) -> Result<(), AdminError> {
+    // The default profile may name any cluster, or one that is gone.
+    let client = if cx.connection.names_cluster() { Some(cx.connect().await?) } else { None };
+    let progress = Progress::default();
+    let verifying = verify::verify(store, VerifyOptions { at }, client.as_ref(), &progress);
+    let report = watched(cx.out, &progress, verifying).await?;
+    if !report.is_ok() {
+        cx.out.set_failed();
+    }
+    cx.out.result(&Verified { ok: report.is_ok(), report: &report }, |out| print_verified(out, &report));
+    Ok(())
+}
+
+fn print_verified(out: &Output, report: &VerifyReport) {
+    for fault in &report.faults {
+        let affected = match (fault.points.first(), fault.points.last()) {
+            (Some(first), Some(last)) if first != last => {
+                format!("{} points from {first} to {last} need it", fault.affected_points)
+            }
+            (Some(only), _) => format!("Point {only} needs it"),
+            _ => "No checked point needs that part".to_owned(),
+        };
+        out.line(&format!("Fault: {}. {affected}", fault.error.trim_end_matches('.')));
+    }
+    let outcome = match &report.last_intact_point {
+        _ if report.faults.is_empty() => "no fault".to_owned(),
+        Some(last) => format!("{}. The last intact point is {last}", counted(report.faults.len(), "fault")),
+        None => format!("{}. None of these points is intact", counted(report.faults.len(), "fault")),
+    };
+    let (points, bytes) = (counted(report.points, "point"), size(report.bytes));
+    out.line(&format!("Checked {points} with {} and {bytes}: {outcome}", objects(report.objects)));
+    let Some(cluster) = &report.cluster else { return };
+    cluster.differences.iter().for_each(|it| out.line(&format!("Difference: {it}")));
+    cluster.notes.iter().for_each(|it| out.line(&format!("Note: {it}")));
+    out.line(&format!(
+        "Compared {} with the cluster: {}",
+        counted(cluster.topics, "topic"),
+        counted(cluster.differences.len(), "difference")
+    ));
+}
+
+pub(super) async fn prune(
+    cx: &Context<'_>,
+    store: &BackupStore,
+    keep_ms: Ms,
+    confirmation: Confirmation,
+) -> Result<(), AdminError> {
+    let question =
+        format!("Delete the points of {} that are older than {}?", store.url(), text::duration(keep_ms));
+    cx.out.confirm(confirmation, &question)?;
+    let (options, progress) =
+        (PruneOptions { keep_ms, is_dry_run: confirmation.dry_run }, Progress::default());
+    let report = watched(cx.out, &progress, prune::prune(store, options, &progress)).await?;
+    cx.out.result(&report, |out| out.line(&pruned(&report)));
+    check_deletions(&report)
+}
+
+pub(super) fn pruned(report: &PruneReport) -> String {
+    let [delete, keep] = if report.is_dry_run { ["Would delete", "keep"] } else { ["Deleted", "kept"] };
+    format!(
+        "{delete} {} and {} with {}, and {keep} {}",
+        counted(report.deleted_points, "point"),
+        objects(report.deleted_objects),
+        size(report.deleted_bytes),
+        counted(report.kept_points, "point")
+    )
+}
+
+pub(super) fn check_deletions(report: &PruneReport) -> Result<(), AdminError> {
+    report.errors.first().map_or(Ok(()), |first| {
+        let count = objects(report.failed_deletions);
+        Err(AdminError::Other(format!("Failed to delete {count}, which a later prune tries again: {first}")))
+    })
+}
+
+fn objects(count: u64) -> String {
+    counted(count.try_into().unwrap_or(usize::MAX), "object")
+}
