@@ -179,6 +179,23 @@ def test_a_url_with_credentials_is_only_in_a_secret(offline: ControlPlane, url: 
     assert base64.b64decode(objects_of(text)["Secret", "kafka-secret-config"]["data"]["server.properties"]).decode() == f"remote.storage.url={url}"
 
 
+def test_the_backup_runs_only_on_request_and_is_scraped_as_its_own_job(offline: ControlPlane) -> None:
+    # An upgrade with --reuse-values has no such section.
+    sections: list[Json | None] = [{}, None]
+    for section in sections:
+        assert "kafka-backup" not in render(offline, {"backup": section})
+    backup = {"url": "s3://bucket/prod", "region": "eu-west-1", "secretName": "store", "topics": ["a.*", "b{1,2}"]}
+    objects = objects_of(render(offline, SECURED | {"backup": backup, "monitoring": {"serviceMonitor": {"enabled": True, "secretName": "scraper"}}}))
+    pod, service, monitor = (objects[kind, "kafka-backup"] for kind in ("Deployment", "Service", "ServiceMonitor"))
+    [container] = pod["spec"]["template"]["spec"]["containers"]
+    assert container["args"] == ["--every=1m", "--metrics=:9404", "--keep=30d", "--topics=a.*", "--topics=b{1,2}",
+                                 "--store-option=remote.storage.region=eu-west-1", "--", "s3://bucket/prod"]
+    assert container["envFrom"] == [{"secretRef": {"name": "store"}}]
+    assert service["spec"]["selector"].items() <= pod["spec"]["template"]["metadata"]["labels"].items()
+    assert monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    assert monitor["spec"]["endpoints"][0]["relabelings"] == [{"targetLabel": "job", "replacement": "ottla-backup"}]
+
+
 def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
     # An upgrade with --reuse-values has no such section.
     sections: list[dict[str, bool] | None] = [{}, None]
@@ -192,6 +209,9 @@ def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -
     ({"image": {}}, "Set image.repository"),
     ({"image": {"repository": "ottla:1"}}, "Move it to image.tag"),
     ({"fullnameOverride": "a.b"}, "must start with a letter"),
+    ({"backup": {"secretName": "store"}}, "Set backup.url"),
+    ({"backup": {"url": "s3://id:key@bucket"}}, "Use backup.secretName"),
+    ({"backup": {"url": "/backup"}}, "needs backup.extraVolumes"),
     ({"brokers": {"replica": 4}}, "'replica' not allowed"),
     ({"brokers": {"replicas": 2}}, "less than replicationFactor (3)"),
     ({"controllers": {"replicas": 5}}, "less than controllers.replicas (5)"),
@@ -448,6 +468,25 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     assert ottla(client, f"consume orders --from-beginning -n 1 {alice}")
     assert "kafka-external-2.secured.svc.cluster.local:9095" in ottla(client, f"cluster describe {alice}")
     assert client.exec("ottla", "topics", "create", "other", *alice.split()).returncode == 1
+
+
+def test_the_backup_of_a_secured_cluster_is_restored_from_its_pod(api: ControlPlane, network: Network) -> None:
+    release, authority = Release(api, network, "backup"), CertificateAuthority(network.directory, "ca")
+    release.create_secret("tls", tls_secret(authority, "kafka", "DNS:*.kafka-headless.backup.svc.cluster.local,DNS:*.backup.svc.cluster.local"))
+    release.create_secret("sasl", {"admin": "secret"})
+    volume = {"extraVolumes": [{"name": "store", "persistentVolumeClaim": {"claimName": "store"}}],
+              "extraVolumeMounts": [{"name": "store", "mountPath": "/store"}]}
+    release.helm("install", values={"brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "replicationFactor": 1, "tls": {"secretName": "tls"},
+                                    "sasl": {"secretName": "sasl"}, "backup": {"url": "/store/prod", **volume}})
+    release.roll_out()
+    broker = release.pods[BROKERS[0]].container
+    ottla(broker, "topics create orders")
+    ottla(broker, "produce orders", "first\n")
+    backup = release.run("kafka-backup-0", release.get("deployments/kafka-backup")["spec"]["template"]).container
+    backup.wait_for_log("Created point")
+    ottla(backup, "backup restore /store/prod --rename orders=restored --yes")
+    assert ottla(broker, "consume restored --until-end").split() == ["first"]
+    assert backup.stop() == 0, backup.log()
 
 
 def test_clients_log_in_with_certificates_and_external_ones_have_their_own_authorities(api: ControlPlane, network: Network) -> None:

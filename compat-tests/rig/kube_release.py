@@ -13,7 +13,7 @@ from .container import SUBNET, Container, Network
 from .kube_api import HELM, ControlPlane, Json, request
 from .wait import until
 
-GROUPS = {"statefulsets": "apis/apps/v1", "jobs": "apis/batch/v1", "poddisruptionbudgets": "apis/policy/v1"}
+GROUPS = {"statefulsets": "apis/apps/v1", "deployments": "apis/apps/v1", "jobs": "apis/batch/v1", "poddisruptionbudgets": "apis/policy/v1"}
 
 
 @dataclass

@@ -1,4 +1,4 @@
-# Alert rules for one cluster that is scraped as the job "ottla".
+# Alert rules for one cluster that is scraped as the job "ottla". Its backup processes are the job "ottla-backup".
 groups:
   - name: ottla
     rules:
@@ -126,6 +126,35 @@ groups:
         annotations:
           summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} was written at the source after its promotion"
           description: "See docs/runbooks/mirror-source-written.md."
+      - alert: BackupTooOld
+        expr: time() - ottla_backup_last_point_timestamp_seconds > 2 * ottla_backup_interval_seconds + 600
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup at {{ $labels.instance }} has no recent restore point"
+          description: "See docs/runbooks/backup-failing.md."
+      # The second part covers a target that has vanished. Neither fires for a cluster that has no backup.
+      - alert: BackupAbsent
+        expr: >-
+          (up{job="ottla-backup"} unless on (job, instance) ottla_backup_last_point_timestamp_seconds)
+          or (absent(up{job="ottla-backup"}) and on () count(last_over_time(up{job="ottla-backup"}[7d])))
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "A backup process is down, or cannot list its store"
+          description: "See docs/runbooks/backup-failing.md."
+      - alert: BackupLostRecords
+        expr: time() - ottla_backup_last_loss_timestamp_seconds < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster deleted records before the backup at {{ $labels.instance }} had copied them"
+          description: "See docs/runbooks/backup-failing.md."
+      - alert: BackupPruneFailing
+        expr: increase(ottla_backup_prune_failures_total[3h]) > 1.5
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup at {{ $labels.instance }} cannot delete old points"
+          description: "See docs/runbooks/backup-failing.md."
       - alert: CertificateExpiresSoon
         expr: ottla_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -120,6 +120,31 @@ tieredStorage:
   # A Secret with variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   secretName: ""
 
+# Runs `ottla backup create --every` in a Deployment, with the login of the Jobs.
+backup:
+  # Such as s3://bucket/prefix, or a directory in extraVolumeMounts. It turns on the backup.
+  url: ""
+  region: ""
+  endpoint: ""
+  # A Secret with variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secretName: ""
+  # An existing account with access to the bucket. The default is that of the brokers.
+  serviceAccountName: ""
+  every: 1m
+  # Older points are deleted. Empty to keep all.
+  keep: 30d
+  # Regular expressions. The default is every topic.
+  topics: []
+  excludeTopics: []
+  # Bytes per second, such as 50MB.
+  throttle: ""
+  # More flags, such as --store-config=/etc/store/store.properties.
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+
 schemaRegistry:
   # Serves the schema registry on port 8081 of the client Service, with the TLS and SASL of the other listeners.
   enabled: false

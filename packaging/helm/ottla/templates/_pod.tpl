@@ -14,6 +14,18 @@ imagePullSecrets: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* A client gets the private key only if it needs a certificate. */}}
+{{- define "ottla.clientTlsVolume" -}}
+{{- with .Values.tls.secretName -}}
+- name: tls
+  secret:
+    secretName: {{ quote . }}
+    {{- if not (include "ottla.requiresCertificates" $) }}
+    items: [{key: ca.crt, path: ca.crt}]
+    {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Takes the root context and the name of a script. It ends with the variables, so that a caller can add more. */}}
 {{- define "ottla.container" -}}
 {{- $script := last . }}

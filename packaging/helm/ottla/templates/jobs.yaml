@@ -92,13 +92,6 @@ spec:
         - name: apply
           configMap: {name: {{ include "ottla.name" . }}-apply}
         {{- end }}
-        {{- with .Values.tls.secretName }}
-        - name: tls
-          secret:
-            secretName: {{ quote . }}
-            {{- if not (include "ottla.requiresCertificates" $) }}
-            items: [{key: ca.crt, path: ca.crt}]
-            {{- end }}
-        {{- end }}
+        {{- include "ottla.clientTlsVolume" . | nindent 8 }}
 {{- end }}
 {{- end }}

@@ -61,6 +61,19 @@
       {{- fail (printf "The credentials in tieredStorage.%s would be stored in a ConfigMap. Use tieredStorage.secretName" $key) }}
     {{- end }}
   {{- end }}
+  {{- with .backup }}
+    {{- if and (not .url) (or .secretName .endpoint .region .topics .extraVolumes) }}
+      {{- fail "Set backup.url, or the other backup values have no effect" }}
+    {{- end }}
+    {{- range $key, $url := pick . "url" "endpoint" }}
+      {{- if regexMatch "://.*[@?]" (toString $url) }}
+        {{- fail (printf "The credentials in backup.%s would be stored in the Deployment. Use backup.secretName" $key) }}
+      {{- end }}
+    {{- end }}
+    {{- if and .url (not (regexMatch "(?i)^(s3a?|gs|az|azure)://" .url)) (not .extraVolumeMounts) }}
+      {{- fail "backup.url is a directory, which needs backup.extraVolumes and backup.extraVolumeMounts" }}
+    {{- end }}
+  {{- end }}
   {{- if and .monitoring.serviceMonitor.enabled (or .sasl.secretName .tls.superUsers) (not .monitoring.serviceMonitor.secretName) }}
     {{- fail "Set monitoring.serviceMonitor.secretName: with ACLs, /metrics needs a login" }}
   {{- end }}
