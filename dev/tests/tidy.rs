@@ -27,7 +27,7 @@ const LAYERS: &[&[&str]] = &[
     &["security", "tiered", "health", "publish"],
     &["client"],
     &["quorum", "admin"],
-    &["replica", "controller"],
+    &["replica", "controller", "backup"],
     &["coordinator", "share_partition"],
     &["producer_retries"],
     &["mirror", "schema_registry", "balancer"],

@@ -140,6 +140,16 @@ pub enum WriteBug {
     MirrorKeepsOpenTransactions,
     /// A promotion does not wait for the last records of the source.
     MirrorDrainsEarly,
+    /// A backup reads the groups' offsets after it has copied the records.
+    BackupReadsOffsetsLast,
+    /// A backup keeps a commit marker although it may lack other records of the transaction.
+    BackupKeepsLateCommits,
+    /// A backup continues the stream of a deleted topic with the records of a recreated one.
+    BackupIgnoresTopicId,
+    /// Pruning keeps only the objects of the last point.
+    PruneMarksOnlyLastPoint,
+    /// A restore makes a topic writable without its last chunk.
+    RestoreSkipsLastChunk,
     /// The leader of `_schemas` decides a command before it has replayed its whole log.
     #[cfg(feature = "schema-registry")]
     RegistryWritesBeforeReplay,

@@ -24,9 +24,9 @@ impl Pacing {
         Pacing { bytes_per_second, fetch_bytes: FIRST_FETCH_BYTES, resume_at: Instant::now() }
     }
 
-    pub(super) fn fetch_bytes(&self) -> i32 {
+    pub(super) fn fetch_bytes(&self, limit: u64) -> i32 {
         let share = self.bytes_per_second.map_or(u64::MAX, |it| it / FETCHES_PER_SECOND);
-        i32::try_from(self.fetch_bytes.min(share).max(FETCH_BYTES_MIN)).unwrap_or(i32::MAX)
+        i32::try_from(self.fetch_bytes.min(share).min(limit).max(FETCH_BYTES_MIN)).unwrap_or(i32::MAX)
     }
 
     /// Accounts for a fetch that took `elapsed` beyond the wait that it allowed, and that may have failed.

@@ -20,6 +20,8 @@ use crate::env::clock::at_or_never;
 use crate::types::{NodeId, Offset};
 
 const FETCHES_MAX: usize = 8;
+/// The size limits of all fetches in flight.
+const FETCHED_BYTES_MAX: usize = 16 << 20;
 /// A leader reads the second while the first is on its way.
 const FETCHES_PER_LEADER: usize = 2;
 const PARTITIONS_PER_FETCH_MIN: usize = 16;
@@ -174,6 +176,7 @@ impl<'a> Pass<'a> {
 
     fn start_fetch(&mut self, leader: NodeId, copy: &CopyState) {
         let (client, cut, sent_at) = (self.client, self.cut, Instant::now());
+        let bytes_max = FETCHED_BYTES_MAX / FETCHES_MAX.min(FETCHES_PER_LEADER * self.queues.len());
         let queue = self.queues.get_mut(&leader).expect("each leader has a queue");
         let (first, state) = (&copy.streams[queue.partitions[0]], self.states[queue.partitions[0]]);
         let is_alone = state.high_watermark > first.fetch_offset()
@@ -190,7 +193,7 @@ impl<'a> Pass<'a> {
                 .iter()
                 .map(|at| (&cut.partitions[*at].led, copy.streams[*at].fetch_offset()))
                 .collect(),
-            bytes: copy.pacing.fetch_bytes(),
+            bytes: copy.pacing.fetch_bytes(bytes_max as u64),
             wait_ms: if policy.is_tiered { TIERED_WAIT_MS } else { WAIT_MS },
             probe: may_end_with_gap
                 .then_some(GapProbe { max_timestamp: first.max_timestamp, accepts_empty_log: is_overdue }),

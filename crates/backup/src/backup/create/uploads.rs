@@ -13,7 +13,7 @@ use crate::backup::{BackupError, BackupStore, DataBuilder, IndexWriter};
 use crate::types::{Offset, TopicPartition};
 
 /// The objects that are being filled may hold as many bytes as this many full ones.
-const OPEN_OBJECTS_MAX: usize = 3;
+const OPEN_OBJECTS_MAX: usize = 2;
 const UPLOADS_MAX: usize = 4;
 const CHUNKS_PER_OBJECT_MAX: usize = 10_000;
 

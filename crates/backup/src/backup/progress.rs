@@ -1,0 +1,33 @@
+//! The progress of a command, which another task displays.
+
+use parking_lot::Mutex;
+
+#[derive(Clone, Debug, Default)]
+pub struct ProgressSnapshot {
+    /// What the command is doing, such as "Copying records".
+    pub phase: &'static str,
+    /// The bytes of record batches that it has handled.
+    pub bytes: u64,
+    /// The work that is done and all the work, in a unit of the command's choice. `total` is 0 while it is unknown.
+    pub done: u64,
+    pub total: u64,
+}
+
+#[derive(Default)]
+pub struct Progress(Mutex<ProgressSnapshot>);
+
+impl Progress {
+    pub fn snapshot(&self) -> ProgressSnapshot {
+        self.0.lock().clone()
+    }
+
+    pub(super) fn begin(&self, phase: &'static str, total: u64) {
+        let mut state = self.0.lock();
+        *state = ProgressSnapshot { phase, bytes: state.bytes, done: 0, total };
+    }
+
+    pub(super) fn advance(&self, done: u64, bytes: u64) {
+        let mut state = self.0.lock();
+        (state.done, state.bytes) = (state.done.saturating_add(done), state.bytes.saturating_add(bytes));
+    }
+}

@@ -1,0 +1,9 @@
+//! Internal to ottla, with no stable API: depend on `ottla` instead.
+//!
+//! It owns the format of a backup and the work of `ottla backup`. It sees a cluster only through the protocol.
+
+use ottla_admin::admin;
+use ottla_core::{config, env, schema, telemetry, types, wire};
+use ottla_log::tiered;
+
+pub mod backup;
