@@ -241,6 +241,10 @@ impl Planner {
         let mut findings = start_moves(&model, &moves, proposals, foreign.is_none(), &mut steps);
         status.replacement_blocked = findings.blocked.remove(REPLACEMENT);
         status.paused = status.paused.or_else(|| findings.blocked.remove(BALANCE_KEY));
+        if balances && moves.running.is_empty() && steps.is_empty() {
+            // The plan leaves out the partitions that are catching up, so an empty one proves nothing.
+            status.paused = status.paused.or_else(|| pause::degraded_partition(facts, &demands));
+        }
         findings.is_balanced =
             balances && status.paused.is_none() && moves.running.is_empty() && steps.is_empty();
         findings.blocked.extend(status.paused.clone().map(|why| (BALANCE_KEY.to_owned(), why)));
@@ -359,7 +363,7 @@ fn start_moves(
             Admission::Waits => {}
             // An even load is no reason to hold up a goal.
             Admission::Blocked(_) if proposal.reason >= MoveReason::Spread => continue,
-            Admission::Blocked(why) => {
+            Admission::Blocked(why) | Admission::AwaitsDeletion(why) => {
                 let goal = if proposal.reason == MoveReason::Replace { REPLACEMENT } else { &proposal.goal };
                 blocked.entry(goal.to_owned()).or_insert(why);
             }

@@ -404,3 +404,28 @@ fn a_stall_names_a_throttle_of_kafkas_tools() {
     let stall = cluster.round(10).1.moves[0].stall.clone();
     assert!(stall.is_some_and(|it| it.contains("replication.throttled.replicas")));
 }
+
+#[test]
+fn a_goal_to_balance_waits_for_replicas_that_catch_up_and_for_deleted_files() {
+    let lags = |cluster: &mut Cluster| {
+        for partition_id in 0..12 {
+            let (isr, defaults) = (Some(vec![1 + partition_id % 3]), PartitionChangeRecord::default());
+            cluster.apply(PartitionChangeRecord { partition_id, topic_id: TOPIC_ID, isr, ..defaults });
+        }
+    };
+    let deletes = |cluster: &mut Cluster| {
+        cluster.other_files.insert(4, 80 * GIB);
+        cluster.deleting.insert(4, 80 * GIB);
+    };
+    let causes: [(&str, &dyn Fn(&mut Cluster)); 2] =
+        [("under-replicated", &lags), ("file.delete.delay.ms", &deletes)];
+    for (why, cause) in causes {
+        let mut cluster = Cluster::new(BalanceMode::Off);
+        cause(&mut cluster);
+        cluster.state(Objective::Balance);
+        cluster.round(1);
+        let (steps, status) = cluster.round(1);
+        assert!(steps.finished.is_empty(), "{why}");
+        assert!(status.goals[0].blocked.as_ref().is_some_and(|it| it.contains(why)), "{status:?}");
+    }
+}

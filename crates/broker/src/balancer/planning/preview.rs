@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::demands::Demands;
-use super::model::{Model, is_cordoned, origin};
+use super::model::{Model, Proposals, is_cordoned, origin};
 use super::running::RunningMove;
 use super::traffic::Traffic;
 use super::{Facts, pause, status};
-use crate::balance_plan::Scope;
+use crate::balance_plan::{Mobility, Placement, Scope};
 use crate::controller::ApiError;
 use crate::controller::decide::balance::{deleted_topic_on, new_goal, occupied_brokers};
-use crate::schema::balance::{BALANCE_KEY, BalanceMode, BalancePreview, Objective, PreviewMove};
-use crate::telemetry::text::id_list;
+use crate::schema::balance::{BALANCE_KEY, BalanceMode, BalancePreview, MoveReason, Objective, PreviewMove};
+use crate::telemetry::text::{counted, id_list};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 pub(super) fn preview(
@@ -69,6 +69,14 @@ pub(super) fn preview(
         pause::foreign_reassignment(facts)
             .map(|why| format!("{}. The moves start after it.", sentence(&why))),
     );
+    if balances {
+        let degraded = pause::degraded_partition(facts, &demands);
+        notes.extend(
+            degraded
+                .map(|why| format!("{why}. The plan leaves out such partitions until they have caught up.")),
+        );
+        notes.extend(rack_note(&model, &proposals));
+    }
     notes.extend(cordon_notes(facts, &demands, objectives));
     notes.extend(objectives.iter().filter_map(|objective| {
         match objective {
@@ -94,6 +102,29 @@ pub(super) fn preview(
         PreviewMove { topic, partition: key.1, from, to: it.to, log_dir, reason: it.reason }
     }));
     Ok(preview)
+}
+
+/// Counts the partitions that could span more racks, and that the plan leaves as they are.
+fn rack_note(model: &Model<'_>, proposals: &Proposals) -> Option<String> {
+    let open = model.brokers.iter().filter(|it| it.placement == Placement::Open);
+    let racks = open.map(|it| it.rack).collect_btree::<BTreeSet<_>>().len();
+    let moved: BTreeSet<usize> = proposals
+        .moves
+        .iter()
+        .filter(|it| it.reason != MoveReason::Leader)
+        .map(|it| it.index)
+        .collect_btree();
+    let mut narrow = model.partitions.iter().enumerate().filter(|(index, it)| {
+        let spanned = it.replicas.iter().map(|at| model.brokers[*at].rack).collect_btree::<BTreeSet<_>>();
+        it.mobility == Mobility::Free
+            && !moved.contains(index)
+            && spanned.len() < racks.min(it.replicas.len())
+    });
+    let first = model.name(narrow.next()?.0);
+    let count = counted(1 + narrow.count(), "partition");
+    Some(format!(
+        "For {count}, such as {first}, no disk in another rack has space. They do not span the racks."
+    ))
 }
 
 fn cordon_notes(facts: &Facts<'_>, demands: &Demands, objectives: &[Objective]) -> Vec<String> {

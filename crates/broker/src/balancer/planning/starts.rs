@@ -24,7 +24,9 @@ pub(super) enum Admission {
     Starts(StartedMove),
     /// Other moves have to end first.
     Waits,
-    /// It cannot start now, for this reason.
+    /// Files have to be deleted first. The text says so.
+    AwaitsDeletion(String),
+    /// It cannot start, for this reason.
     Blocked(String),
 }
 
@@ -112,7 +114,7 @@ impl<'a> Starts<'a> {
                 Some(dir) => dirs.push((id, dir)),
                 None if self.frees_space(id) => {
                     let name = model.name(proposal.index);
-                    return Admission::Blocked(format!(
+                    return Admission::AwaitsDeletion(format!(
                         "{name} needs the space of files that broker {id} deletes after file.delete.delay.ms"
                     ));
                 }

@@ -129,23 +129,16 @@ impl Operator<'_> {
         left.map_or(Ok(()), |goal| Err(format!("{goal:?} is left")))
     }
 
-    /// True if a partition has grown by a twentieth since `time`. The simulated ones are so small that they do so within seconds.
-    fn has_grown_since(&self, time: Instant) -> bool {
+    /// True if a partition whose size counts is growing. The simulated ones are so small that they grow by up to 2% a second.
+    fn has_growth(&self) -> bool {
         let plans = self.world.scenario.partitions().map(|(_, plan)| plan);
-        plans.zip(&self.world.ledgers).any(|(plan, ledger)| {
-            let growth = plan.rates[1] * time.elapsed().as_secs();
-            ledger.bytes() >= MIB && 20 * growth >= ledger.bytes()
-        })
+        plans.zip(&self.world.ledgers).any(|(plan, ledger)| plan.rates[1] > 0 && ledger.bytes() >= MIB)
     }
 
-    /// Nothing may move for a while. Growth may start the balancer once more, and then the time starts again.
+    /// Nothing may move for a while. A cluster may be just below the limit at which balancing starts, so growth may start it once.
     async fn rest(&self) -> Result<(), String> {
-        let balanced_at = self.world.changes.lock().last_change.0;
         let mut change = self.change_at_rest().await?;
-        if change.is_some()
-            && self.world.scenario.mode == BalanceMode::On
-            && self.has_grown_since(balanced_at)
-        {
+        if change.is_some() && self.world.scenario.mode == BalanceMode::On && self.has_growth() {
             self.settle().await?;
             change = self.change_at_rest().await?;
         }
