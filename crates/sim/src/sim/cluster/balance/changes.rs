@@ -112,7 +112,7 @@ impl Changes {
         for objective in open_goals(before) {
             match self.image.balance_goal(&objective.key()).map(|it| it.cancelled) {
                 None if is_reached(&objective, &self.image) => {
-                    self.model.note(format!("reached: {objective}"))
+                    self.model.note(format!("the goal to {objective} is reached"))
                 }
                 None => return Err(format!("the goal to {objective} is removed before it is reached")),
                 Some(Some(cause)) => {

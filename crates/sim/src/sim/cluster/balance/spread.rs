@@ -187,7 +187,9 @@ impl Spread<'_> {
                 [from, to].map(|broker| partitions().map(|it| measure.weight(it, broker)).sum::<u64>())
             });
             let is_excessive = loads.iter().any(|[more, less]| *more > less + moved + measure.tolerance);
-            let would_widen = moved > 0 && loads.iter().any(|[more, less]| *more < less + moved);
+            // An idle partition still gets a few small writes, which count against a busier broker.
+            let has_weight = moved > 0 || measure.name == TRAFFIC.name;
+            let would_widen = has_weight && loads.iter().any(|[more, less]| *more < less + moved);
             if (matters && !is_excessive) || would_widen {
                 return Ok(());
             }
