@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 use ottla_admin::admin;
+use ottla_backup::backup;
 use ottla_control::{controller, quorum};
 use ottla_coordinator::coordinator;
 use ottla_core::{client, config, env, metadata, schema, security, types, wire};

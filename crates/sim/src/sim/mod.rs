@@ -9,6 +9,8 @@
 //! The same seed gives the same run, to the byte of its trace: one thread, virtual time, tokio's scheduler
 //! seeded, every generator split from the seed.
 
+#[doc(hidden)]
+pub mod backup;
 pub mod checkers;
 pub mod client;
 pub mod cluster;
@@ -28,6 +30,7 @@ mod panics;
 pub mod route;
 pub mod runner;
 pub mod sabotage;
+mod site;
 pub mod storage;
 pub mod workload;
 

@@ -1,5 +1,6 @@
 //! `cargo dev sim`: runs of the simulator, one seed after another.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,7 +9,7 @@ use ottla::sim::fault_plan::FaultPlan;
 use ottla::sim::options::Options;
 use ottla::sim::runner::Outcome;
 use ottla::sim::sabotage::Sabotage;
-use ottla::sim::{cluster, mirror, runner};
+use ottla::sim::{backup, cluster, mirror, runner};
 use ottla::types::{Bug, TieringBug};
 
 /// How many lines of the trace of a failed run are shown.
@@ -46,6 +47,12 @@ pub(crate) struct Args {
     /// Runs clusters that balance, grow and shrink by themselves, most of them with faults
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "planned", "bug"])]
     balance: bool,
+    /// Runs a cluster whose backups are taken under faults, and restores them
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "planned", "balance", "bug"])]
+    backup: bool,
+    /// Plants a bug in the backup, the prune or the restore
+    #[arg(long, requires = "backup", value_parser = |name: &str| named(&backup::BUGS, name))]
+    backup_bug: Option<backup::WriteBug>,
     /// Leaves out kinds of clients that came later, as the tests do with the first seeds that found bugs
     #[arg(long)]
     few_kinds: bool,
@@ -118,6 +125,7 @@ pub(crate) fn run(args: &Args) -> bool {
     let (begun, mut failed, mut done) = (Instant::now(), 0u64, 0u64);
     let (mut acked, mut read, mut starts) = (0u64, 0u64, 0u64);
     let (mut transactions, mut accepted) = (0u64, 0u64);
+    let mut situations = BTreeMap::<String, u64>::new();
     while done < runs && minutes.is_none_or(|minutes| begun.elapsed() < minutes) {
         let seed = first.wrapping_add(done);
         let mut options = Options::from_seed(seed);
@@ -145,6 +153,8 @@ pub(crate) fn run(args: &Args) -> bool {
             shown = format!("planned work seed {seed}");
         } else if args.balance {
             shown = format!("balance seed {seed}");
+        } else if args.backup {
+            shown = format!("backup seed {seed}");
         }
         if runs == 1 {
             println!("{shown}");
@@ -158,6 +168,10 @@ pub(crate) fn run(args: &Args) -> bool {
             None if args.registry => cluster::schema_registry::run(seed),
             None if args.planned => cluster::planned_work::run(seed),
             None if args.balance => cluster::balance::run(seed),
+            None if args.backup => {
+                args.backup_bug.into_iter().for_each(backup::WriteBug::plant);
+                backup::run(seed)
+            }
             None => runner::run(&options),
         };
         let mut outcome = once();
@@ -173,6 +187,7 @@ pub(crate) fn run(args: &Args) -> bool {
         starts += outcome.counts.starts;
         transactions += outcome.counts.transactions;
         accepted += outcome.counts.accepted;
+        backup::situations(&outcome).for_each(|it| *situations.entry(it.to_owned()).or_default() += 1);
         if args.trace {
             outcome.trace.iter().for_each(|line| println!("{line}"));
         }
@@ -189,6 +204,10 @@ pub(crate) fn run(args: &Args) -> bool {
                 true => format!("cargo dev sim --registry --seed {seed}"),
                 false if args.planned => format!("cargo dev sim --planned --seed {seed}"),
                 false if args.balance => format!("cargo dev sim --balance --seed {seed}"),
+                false if args.backup => {
+                    let bug = args.backup_bug.map(|bug| format!(" --backup-bug {bug:?}")).unwrap_or_default();
+                    format!("cargo dev sim --backup --seed {seed}{bug}")
+                }
                 false => format!("{}{mode}{bug}", outcome.command()),
             };
             println!("seed {seed}: {violation}\n  again: {command}");
@@ -203,5 +222,6 @@ pub(crate) fn run(args: &Args) -> bool {
          share groups",
         begun.elapsed().as_secs_f64()
     );
+    situations.iter().for_each(|(situation, seeds)| println!("{seeds:>6} seeds: {situation}"));
     failed == 0
 }

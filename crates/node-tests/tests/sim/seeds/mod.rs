@@ -1,5 +1,6 @@
 //! The simulator: seeds of every day, sameness of runs, and proof that the checkers find what is broken.
 
+mod backup;
 mod balance;
 mod cluster;
 mod episodes;

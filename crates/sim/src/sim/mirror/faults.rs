@@ -2,23 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-use tokio::time::timeout;
 
 use super::World;
-use super::site::{Host, Site};
-use crate::sim::client::Client;
-use crate::sim::leaders;
-use crate::sim::node::PORT;
+use crate::sim::site::Link;
+pub(super) use crate::sim::site::{links, slow_down};
 
 const INTERVAL_MS_MAX: u64 = 5000;
 const DURATION_MS_MAX: u64 = 4000;
 const SWITCH_FAULTS_MAX: usize = 3;
-const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The sender and the receiver.
-type Link<'a> = (&'a Host, &'a Host);
 
 #[derive(Default)]
 pub(super) struct Faults {
@@ -30,16 +21,6 @@ pub(super) struct Faults {
     pub(super) source_side: Cell<usize>,
     /// The number of overlapping faults that block each link.
     blocked: RefCell<BTreeMap<(String, String), i32>>,
-}
-
-/// Both directions between two sets of hosts.
-pub(super) fn links<'a>(some: &'a [Host], others: &'a [Host]) -> Vec<Link<'a>> {
-    let pairs = some.iter().flat_map(|one| others.iter().flat_map(move |other| [(one, other), (other, one)]));
-    pairs.filter(|(from, to)| from.name != to.name).collect()
-}
-
-pub(super) fn slow_down(links: &[Link<'_>], delay_ms_max: Option<u64>) {
-    links.iter().for_each(|(from, to)| from.net.slow_down(&to.net, delay_ms_max));
 }
 
 impl Faults {
@@ -112,15 +93,17 @@ impl World {
             }
             6 | 7 => {
                 note("hands over its partitions");
-                let Some(image) = host.image() else { return Ok(()) };
-                let moved = async {
-                    let mut client = Client::connect_to(&*self.env.net, &host.name, PORT).await?;
-                    leaders::ask(&mut client, &leaders::replaced(&image, host.id)).await
-                };
-                // Another fault may prevent the move.
-                let _ = timeout(MOVE_TIMEOUT, moved).await;
+                if !host.hand_over(&*self.env.net).await {
+                    return Ok(());
+                }
             }
-            _ => self.interrupt_node(&self.sites[side], host, &note).await?,
+            _ => {
+                if let Some(mut machine) =
+                    host.interrupt(DURATION_MS_MAX, &|it| self.below(it), &note).await?
+                {
+                    self.start(&self.sites[side], host, &mut machine).await?;
+                }
+            }
         }
         note("has recovered");
         Ok(())
@@ -130,38 +113,5 @@ impl World {
         self.faults.set_blocked(links, true);
         self.sleep_up_to(DURATION_MS_MAX).await;
         self.faults.set_blocked(links, false);
-    }
-
-    async fn interrupt_node(&self, site: &Site, host: &Host, note: &dyn Fn(&str)) -> Result<(), String> {
-        let Some(mut machine) = host.machine.try_lock().ok().filter(|it| it.is_running()) else {
-            return Ok(());
-        };
-        match self.below(7) {
-            0 => {
-                note("is paused");
-                machine.pause();
-            }
-            1 => {
-                note("has a slow disk");
-                machine.slow_disk(Some(200));
-            }
-            2 => {
-                note("shuts down");
-                Box::pin(machine.stop())
-                    .await
-                    .map_err(|why| format!("{} does not stop: {why}", host.name))?;
-            }
-            3 | 4 => {
-                note("is killed");
-                machine.kill().await;
-            }
-            _ => {
-                note("loses power");
-                machine.lose_power().await;
-            }
-        }
-        self.sleep_up_to(DURATION_MS_MAX).await;
-        machine.heal();
-        if machine.is_running() { Ok(()) } else { self.start(site, host, &mut machine).await }
     }
 }

@@ -1,108 +1,13 @@
-//! One of the two clusters, and the checks of each metadata change on its nodes.
+//! Starts the nodes of a cluster, and checks each metadata change on them.
 
 use std::sync::Arc;
 
-use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::World;
-use crate::admin::{AdminClient, AdminError, ClientSettings};
-use crate::env::Env;
-use crate::metadata::MetadataImage;
-use crate::schema::mirror::{SourceAccess, SourceConfig, TopicState};
-use crate::sim::clock::SimClock;
-use crate::sim::cluster_options::ClusterOptions;
-use crate::sim::model::{Model, Slot, topic_name};
-use crate::sim::net::SimNet;
-use crate::sim::node::{Machine, PORT};
-use crate::sim::workload::{Context, Phase};
-use crate::types::{Ms, NodeId, Offset, Rng, uuid_to_base64};
-
-const SKEW_MS_MAX: u64 = 1000;
-
-pub(super) struct Host {
-    pub(super) id: NodeId,
-    pub(super) name: String,
-    pub(super) net: SimNet,
-    /// A fault holds the lock until the node serves again.
-    pub(super) machine: Mutex<Machine>,
-}
-
-impl Host {
-    /// `None` during a fault of this node.
-    pub(super) fn image(&self) -> Option<Arc<MetadataImage>> {
-        Some(self.machine.try_lock().ok()?.node()?.image())
-    }
-
-    pub(super) fn check_alive(&self) -> Result<(), String> {
-        let Ok(machine) = self.machine.try_lock() else { return Ok(()) };
-        machine.failed().now_or_never().map_or(Ok(()), |why| Err(format!("{} exits: {why}", self.name)))
-    }
-}
-
-pub(super) struct Site {
-    pub(super) name: &'static str,
-    pub(super) hosts: [Host; 3],
-    /// Its model is not consulted, because those checkers assume that only clients write records and offsets.
-    pub(super) cx: Context,
-    /// Notified when a topic enters a state of a switch or a failback.
-    pub(super) switching: Arc<Notify>,
-}
-
-impl Site {
-    /// Both sites use the same node ids, so that a request to the wrong cluster finds a broker.
-    pub(super) fn new(name: &'static str, options: &ClusterOptions, net: &SimNet, rng: &mut Rng) -> Site {
-        let cluster_id = uuid_to_base64(rng.kafka_uuid());
-        let host_name = |id: NodeId| format!("{name}-{id}");
-        let hosts = [1, 2, 3].map(|id| {
-            let machine = Machine::with_host_names(options, id, &cluster_id, net, rng.split(), &host_name);
-            machine.clock.jump(rng.below(SKEW_MS_MAX) as Ms);
-            Host { id, name: host_name(id), net: machine.net.clone(), machine: Mutex::new(machine) }
-        });
-        let cx = Context {
-            net: net.clone(),
-            places: Arc::new(hosts.iter().map(|host| (host.name.clone(), PORT)).collect()),
-            turn: Arc::default(),
-            epochs: Arc::default(),
-            model: Model::new(&options.base, Arc::new(SimClock::new()), true),
-            options: Arc::new(options.base.clone()),
-            phase: watch::channel(Phase::Work).1,
-        };
-        Site { name, hosts, cx, switching: Arc::default() }
-    }
-
-    pub(super) fn access(&self) -> SourceAccess {
-        let servers = self.hosts.each_ref().map(|host| format!("{}:{PORT}", host.name));
-        SourceAccess { bootstrap_servers: servers.join(","), config: SourceConfig::default() }
-    }
-
-    pub(super) async fn admin(&self, env: &Env) -> Result<AdminClient, AdminError> {
-        let props = [("bootstrap.servers".to_owned(), self.access().bootstrap_servers)].into();
-        Box::pin(AdminClient::connect(env, &ClientSettings { props, ..ClientSettings::default() })).await
-    }
-
-    /// The log end offset of a partition's leader. `None` during a fault of that node.
-    pub(super) fn log_end(&self, slot: Slot) -> Option<Offset> {
-        self.hosts.iter().find_map(|host| {
-            let partition = host
-                .machine
-                .try_lock()
-                .ok()?
-                .node()?
-                .broker
-                .replicas
-                .partition(&topic_name(slot.0), slot.1)
-                .ok()?;
-            Some(partition.mirror_position().ok().filter(|_| partition.has_lease())?.log_end)
-        })
-    }
-
-    /// Waits for the current node faults to end, and keeps new ones away.
-    pub(super) async fn machines(&self) -> Vec<MutexGuard<'_, Machine>> {
-        join_all(self.hosts.iter().map(|host| host.machine.lock())).await
-    }
-}
+use crate::schema::mirror::TopicState;
+use crate::sim::node::Machine;
+pub(super) use crate::sim::site::{Host, Site};
 
 impl World {
     pub(super) async fn start_site(&self, site: &Site) -> Result<(), String> {

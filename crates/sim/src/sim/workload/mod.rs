@@ -1,5 +1,6 @@
 //! Clients at work, one file per kind.
 
+pub(super) mod backed_up;
 mod beat;
 mod by_time;
 pub mod commit;

@@ -215,6 +215,22 @@ impl Transactional {
 
     /// Writes a batch.
     pub(super) async fn write(&mut self, slot: Slot, values: &[String]) -> Result<(), Unwell> {
+        let model = self.cx.model.clone();
+        let append = |mut batch: BatchBuilder| {
+            for value in values {
+                batch.append(model.clock().now(), None, Some(value.as_bytes()));
+            }
+            batch
+        };
+        self.write_batch(slot, append).await.map(drop)
+    }
+
+    /// Writes the records that `append` adds. Returns their base offset, or -1 if the response does not have it.
+    pub(super) async fn write_batch(
+        &mut self,
+        slot: Slot,
+        append: impl FnOnce(BatchBuilder) -> BatchBuilder,
+    ) -> Result<Offset, Unwell> {
         if self.protocol == Protocol::OneEpoch {
             let topic = AddPartitionsToTxnTopic::default()
                 .with_name(kafka_topic(slot.0))
@@ -232,25 +248,28 @@ impl Transactional {
             .await?;
         }
         let sequence = self.sequences.get(&slot).copied().unwrap_or(0);
-        let mut builder =
-            BatchBuilder::new(0).producer(self.identity.0, self.identity.1, sequence).transactional();
-        let now = self.cx.model.clock().now();
-        for value in values {
-            builder.append(now, None, Some(value.as_bytes()));
-        }
+        let builder =
+            append(BatchBuilder::new(0).producer(self.identity.0, self.identity.1, sequence).transactional());
+        let count = builder.count();
         let request =
             self.cx.produce_request(slot, builder.finish()).with_transactional_id(Some(self.name.clone()));
-        self.call((Step::Write, To::Leader(slot)), self.protocol.produce(), &request, |answer| {
-            let partition = answer.responses.first().and_then(|topic| topic.partition_responses.first());
-            match partition.map_or(ErrorCode::UnknownServerError.code(), |partition| partition.error_code) {
-                // It is there already.
-                code if code == ErrorCode::DuplicateSequenceNumber.code() => 0,
-                code => code,
-            }
-        })
-        .await?;
-        self.sequences.insert(slot, sequence + values.len() as i32);
-        Ok(())
+        let response = self
+            .call((Step::Write, To::Leader(slot)), self.protocol.produce(), &request, |answer| {
+                let partition = answer.responses.first().and_then(|topic| topic.partition_responses.first());
+                match partition.map_or(ErrorCode::UnknownServerError.code(), |partition| partition.error_code)
+                {
+                    // It is there already.
+                    code if code == ErrorCode::DuplicateSequenceNumber.code() => 0,
+                    code => code,
+                }
+            })
+            .await?;
+        self.sequences.insert(slot, sequence + count);
+        Ok(response
+            .responses
+            .first()
+            .and_then(|it| it.partition_responses.first())
+            .map_or(-1, |it| it.base_offset))
     }
 
     /// Commits a group's offsets within the transaction.
@@ -367,7 +386,13 @@ impl Transactional {
         let client = match to {
             To::Coordinator => routed.txn_coordinator(self.name.0.clone()).await,
             To::Group(group) => routed.coordinator(group_id(group).0).await,
-            To::Leader(slot) => routed.leader(slot).await,
+            To::Leader(slot) => {
+                // Connecting looks up only the topics of the options.
+                if routed.topic_id(slot.0).is_err() {
+                    routed.ask(&[slot.0], false).await.ok()?;
+                }
+                routed.leader(slot).await
+            }
         };
         let client = client.ok()?;
         self.cx.model.steps(step, &client.host);

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+pub(super) use self::producers::init_producer_id;
 pub(in crate::sim) use self::producers::write_to_leader;
 use super::{Context, Phase, trim};
 use crate::env::Tasks;
@@ -110,7 +111,7 @@ impl SiteClient {
 }
 
 /// Connects to the next node, and looks up the leaders of `topics` without creating them.
-async fn connect(cx: &Context, topics: &[u32]) -> io::Result<Routed> {
+pub(super) async fn connect(cx: &Context, topics: &[u32]) -> io::Result<Routed> {
     let mut client = Routed::connect(&cx.net, cx.next_place(), cx.patience()).await?;
     client.ask(topics, false).await?;
     Ok(client)

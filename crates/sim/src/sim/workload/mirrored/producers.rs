@@ -175,7 +175,7 @@ pub(in crate::sim) async fn write_to_leader(
     super::reader::check(result.ok_or(io::ErrorKind::InvalidData)?.error_code)
 }
 
-async fn init_producer_id(client: &mut Routed) -> io::Result<(i64, i16)> {
+pub(in crate::sim) async fn init_producer_id(client: &mut Routed) -> io::Result<(i64, i16)> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_producer_id((-1).into())

@@ -12,38 +12,54 @@ use crate::schema::api::{FetchRequest, MetadataRequest, TopicName};
 use crate::sim::client::Client;
 use crate::sim::model::Value;
 use crate::sim::workload::{Context, EARLIEST, LATEST, decode_value, list_offset_at};
-use crate::types::{ErrorCode, Offset};
+use crate::types::{ErrorCode, Ms, Offset};
 use crate::wire::batch::batches;
 use crate::wire::control::ControlType;
-use crate::wire::records::Records;
+use crate::wire::records::{Record, Records};
 
 const FETCH_VERSION: i16 = 12;
 const METADATA_VERSION: i16 = 12;
 const FETCH_BYTES: i32 = 1 << 20;
 
-pub(in crate::sim) struct Log {
+/// Reads a record, given the base timestamp of its batch. `None` if no client has sent such a record.
+type Decode<T> = fn(&Record<'_>, Ms) -> Option<T>;
+
+pub(in crate::sim) struct Log<T = Value> {
     pub(in crate::sim) start: Offset,
     pub(in crate::sim) end: Offset,
-    pub(in crate::sim) records: Vec<(Offset, Value)>,
+    pub(in crate::sim) records: Vec<(Offset, T)>,
     /// The last stable offset, if it is below the end.
     pub(in crate::sim) open_transaction: Option<Offset>,
 }
 
-pub(super) struct Fetched {
-    pub(super) records: Vec<(Offset, Value)>,
-    pub(super) next: Offset,
+pub(in crate::sim) struct Fetched<T = Value> {
+    pub(in crate::sim) records: Vec<(Offset, T)>,
+    pub(in crate::sim) next: Offset,
     high_watermark: Offset,
     last_stable: Offset,
 }
 
-pub(super) fn check(code: i16) -> io::Result<()> {
+pub(in crate::sim) fn check(code: i16) -> io::Result<()> {
     match ErrorCode::from_code(code).ok_or(io::ErrorKind::InvalidData)? {
         ErrorCode::None => Ok(()),
         error => Err(io::Error::other(error.name())),
     }
 }
 
+fn value_of(record: &Record<'_>, _: Ms) -> Option<Value> {
+    record.value.and_then(decode_value)
+}
+
 pub(in crate::sim) async fn read_log(cx: &Context, topic: &str, partition: i32) -> io::Result<Log> {
+    read_log_with(cx, topic, partition, value_of).await
+}
+
+pub(in crate::sim) async fn read_log_with<T>(
+    cx: &Context,
+    topic: &str,
+    partition: i32,
+    decode: Decode<T>,
+) -> io::Result<Log<T>> {
     let (mut client, topic) = (connect(cx, &[]).await?, TopicName(StrBytes::from_string(topic.to_owned())));
     let wanted = MetadataRequestTopic::default().with_name(Some(topic.clone()));
     let request =
@@ -57,7 +73,7 @@ pub(in crate::sim) async fn read_log(cx: &Context, topic: &str, partition: i32) 
     let end = list_offset_at(leader, topic.clone(), partition, LATEST).await?;
     let (mut log, mut position) = (Log { start, end, records: Vec::new(), open_transaction: None }, start);
     while position < log.end {
-        let fetched = fetch(leader, &topic, partition, position).await?;
+        let fetched = fetch_with(leader, &topic, partition, position, decode).await?;
         // Compaction may replace a record with one that was appended during this read.
         log.end = log.end.max(fetched.high_watermark);
         if fetched.next == position {
@@ -79,6 +95,16 @@ pub(super) async fn fetch(
     partition: i32,
     from: Offset,
 ) -> io::Result<Fetched> {
+    fetch_with(leader, topic, partition, from, value_of).await
+}
+
+pub(in crate::sim) async fn fetch_with<T>(
+    leader: &mut Client,
+    topic: &TopicName,
+    partition: i32,
+    from: Offset,
+    decode: Decode<T>,
+) -> io::Result<Fetched<T>> {
     let wanted = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(from)
@@ -108,9 +134,10 @@ pub(super) async fn fetch(
             } else if offset >= from
                 && !(header.is_transactional() && aborted.contains(&header.producer_id()))
             {
-                fetched
-                    .records
-                    .push((offset, record.value.and_then(decode_value).ok_or(io::ErrorKind::InvalidData)?));
+                fetched.records.push((
+                    offset,
+                    decode(&record, header.base_timestamp()).ok_or(io::ErrorKind::InvalidData)?,
+                ));
             }
         }
         fetched.next = header.next_offset();

@@ -1,0 +1,64 @@
+//! Backups under faults, and their restores.
+
+use crate::run_seed;
+use crate::sim::backup::{run, situations};
+use crate::types::WriteBug;
+
+/// A change of timing can move a bug out of a seed's reach, so later seeds of the same kind are tried too.
+const SEEDS_TO_FIND: usize = 12;
+
+/// Requires that a seed from `first` on fails with `symptom`. Choose a `first` that does, because each miss takes a second or two.
+fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
+    // A bug stays planted in its thread.
+    let search = std::thread::spawn(move || {
+        bug.plant();
+        (first..).step_by(4).take(SEEDS_TO_FIND).find_map(|seed| Some((seed, run(seed).violation?)))
+    });
+    let (seed, why) = search.join().unwrap().unwrap_or_else(|| panic!("no seed finds {bug:?}"));
+    assert!(why.contains(symptom), "cargo dev sim --backup --seed {seed} --backup-bug {bug:?}: {why}");
+}
+
+#[test]
+fn a_restore_to_each_destination_passes() {
+    let mut reached = Vec::new();
+    for seed in [2, 3, 13, run_seed()] {
+        let outcome = run(seed);
+        assert_eq!(outcome.violation, None, "cargo dev sim --backup --seed {seed}");
+        reached.extend(situations(&outcome).map(str::to_owned));
+    }
+    for situation in
+        ["into a new cluster", "beside the originals", "in place of deleted topics", "aborts a late commit"]
+    {
+        assert!(reached.iter().any(|it| it.contains(situation)), "no seed reaches: {situation}");
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_trace() {
+    assert_eq!(run(2).first_difference(&run(2)), None);
+}
+
+#[test]
+fn offsets_that_are_read_after_the_records_are_found() {
+    assert_found(WriteBug::BackupReadsOffsetsLast, 0, "skips");
+}
+
+#[test]
+fn a_late_commit_that_is_kept_is_found() {
+    assert_found(WriteBug::BackupKeepsLateCommits, 13, "is half visible");
+}
+
+#[test]
+fn a_stream_that_spans_a_recreated_topic_is_found() {
+    assert_found(WriteBug::BackupIgnoresTopicId, 3, "has a foreign record");
+}
+
+#[test]
+fn a_prune_that_breaks_an_older_point_is_found() {
+    assert_found(WriteBug::PruneMarksOnlyLastPoint, 2, "is missing");
+}
+
+#[test]
+fn a_restore_without_its_last_chunk_is_found() {
+    assert_found(WriteBug::RestoreSkipsLastChunk, 0, "is lost");
+}
