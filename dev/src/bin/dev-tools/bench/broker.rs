@@ -101,6 +101,8 @@ fn free_port_pairs(mut from: u16, nodes: u16) -> io::Result<Vec<(u16, u16)>> {
 
 /// One node, which is a broker and may be a controller.
 pub(crate) struct Broker {
+    /// It may be changed before ottla's first start.
+    pub(crate) cluster_id: &'static str,
     kind: Kind,
     dir: PathBuf,
     port: u16,
@@ -169,6 +171,7 @@ impl Broker {
         }
         std::fs::write(dir.join("server.properties"), text)?;
         let broker = Broker {
+            cluster_id: CLUSTER_ID,
             kind,
             dir,
             port,
@@ -276,7 +279,7 @@ impl Broker {
         let mut command = match self.kind {
             Kind::Ottla | Kind::Baseline | Kind::Replicated => {
                 let mut command = Command::new(&self.ottla_binary);
-                command.args(["start", "--cluster-id", CLUSTER_ID, "--config"]);
+                command.args(["start", "--cluster-id", self.cluster_id, "--config"]);
                 command
             }
             Kind::Kafka => self.jvm(&JVM, "kafka.Kafka"),

@@ -5,6 +5,7 @@
 //! docs/benchmarks.md says what each scenario does and what the columns mean.
 
 mod against_release;
+mod backup;
 mod balance;
 mod broker;
 mod chart;
@@ -51,7 +52,7 @@ const PORT: u16 = 28_092;
 /// Options of `cargo dev bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `balance` (a broker joins), `curve` (latency against the rate), `headline` (ratios to Kafka) or `chart`; none prints a list
+    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `balance` (a broker joins), `backup` (against a mirror), `curve` (latency against the rate), `headline` (ratios to Kafka) or `chart`; none prints a list
     scenarios: Vec<String>,
     /// Runs the same work in turns on Apache Kafka, on ottla in `replicated` mode or on both, and prints ratios
     #[arg(long, value_delimiter = ',', value_parser = ["kafka", "replicated"])]
@@ -184,6 +185,7 @@ pub(crate) fn run(args: &Args) -> bool {
         [only] if only == "headline" => headline::measure(args),
         [only] if only == "scale" => scale::run(args),
         [only] if only == "balance" => balance::run(args),
+        [only] if only == "backup" => backup::run(args),
         [only] if only == "chart" => redraw(),
         _ => scenarios(args),
     };
@@ -208,6 +210,7 @@ fn list() {
     }
     println!("{:18} idle CPU, first write and failover with 10, 30 and 100 brokers", "scale");
     println!("{:18} evenness, bytes moved and latency when a fourth broker joins under load", "balance");
+    println!("{:18} the rates of a backup and a restore against a mirror's, and their memory", "backup");
     println!("{:18} instructions that hot parts take, under callgrind", "parts");
     println!("{:18} latency against the rate, beside Kafka; updates the manual", "curve");
     println!(
