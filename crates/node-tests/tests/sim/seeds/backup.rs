@@ -21,13 +21,13 @@ fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
 #[test]
 fn a_restore_to_each_destination_passes() {
     let mut reached = Vec::new();
-    for seed in [2, 3, 13, run_seed()] {
+    for seed in [10, 13, 14, run_seed()] {
         let outcome = run(seed);
         assert_eq!(outcome.violation, None, "cargo dev sim --backup --seed {seed}");
         reached.extend(situations(&outcome).map(str::to_owned));
     }
     for situation in
-        ["into a new cluster", "beside the originals", "in place of deleted topics", "aborts a late commit"]
+        ["of another size", "beside the originals", "in place of deleted topics", "aborts a late commit"]
     {
         assert!(reached.iter().any(|it| it.contains(situation)), "no seed reaches: {situation}");
     }
