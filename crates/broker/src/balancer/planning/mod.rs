@@ -100,6 +100,8 @@ pub(super) struct Planner {
     /// When a broker last became active.
     joined_at: Ms,
     offline_since: BTreeMap<NodeId, Ms>,
+    /// When each partition in its cooldown was last moved for an even load.
+    spread_at: BTreeMap<Key, Ms>,
     period: Period,
     copy_rate: u64,
     /// The last round, if it had nothing to do and nothing to wait for.
@@ -193,6 +195,7 @@ impl Planner {
         });
         let is_still = self.traffic.is_idle()
             && !self.period.had_moves
+            && self.spread_at.is_empty()
             && facts.old_nodes.is_empty()
             && (self.offline_since.is_empty() || facts.settings.replace_after_ms.is_none());
         is_still.then(|| (facts.image.offset(), facts.settings, dirs.collect()))
@@ -228,7 +231,7 @@ impl Planner {
             BalanceMode::Advise | BalanceMode::Off => None,
         };
         let balances = demands.wants_balance() && status.paused.is_none();
-        let proposals = match () {
+        let mut proposals = match () {
             () if balances => model.propose(Scope::Balance),
             () if demands.requires_moves() => model.propose(Scope::Place),
             () => Proposals::default(),
@@ -238,7 +241,15 @@ impl Planner {
             status.advice = status::advice(&model, &model.propose(Scope::Balance));
         }
 
+        // Topics that come and go would otherwise push the same replicas back and forth.
+        self.spread_at
+            .retain(|_, at| facts.now - *at < facts.settings.cooldown_ms() && !demands.has_balance_goal());
+        proposals.moves.retain(|it| {
+            it.reason != MoveReason::Spread || !self.spread_at.contains_key(&model.states[it.index].0)
+        });
         let mut findings = start_moves(&model, &moves, proposals, foreign.is_none(), &mut steps);
+        let spread = steps.started.iter().filter(|it| it.0.reason == MoveReason::Spread);
+        self.spread_at.extend(spread.map(|it| (it.0.key(), facts.now)));
         status.replacement_blocked = findings.blocked.remove(REPLACEMENT);
         status.paused = status.paused.or_else(|| findings.blocked.remove(BALANCE_KEY));
         if balances && moves.running.is_empty() && steps.is_empty() {

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::{Facts, Loads, Planner, Settings};
-use crate::metadata::balance::{FEATURE, goal_record, move_record};
+use crate::metadata::balance::{FEATURE, goal_record, move_record, move_removal};
 use crate::metadata::deleted_topics::config_record;
 use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage};
-use crate::schema::balance::{BalanceMode, BalanceStatus, Goal, MoveReason, Objective, RoundSteps};
+use crate::schema::balance::{
+    BalanceMode, BalanceStatus, Goal, MoveReason, Objective, RoundSteps, StartedMove,
+};
 use crate::schema::messages::balance::{CollectLoadResponse, DirLoad, ReplicaLoad};
 use crate::schema::metadata::{
     BrokerFeature, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -428,4 +430,28 @@ fn a_goal_to_balance_waits_for_replicas_that_catch_up_and_for_deleted_files() {
         assert!(steps.finished.is_empty(), "{why}");
         assert!(status.goals[0].blocked.as_ref().is_some_and(|it| it.contains(why)), "{status:?}");
     }
+}
+
+#[test]
+fn continuous_balancing_does_not_move_a_partition_again_at_once() {
+    let mut cluster = Cluster::new(BalanceMode::On);
+    let moved = Vec::from_iter(cluster.round(20).0.started.into_iter().map(|it| it.0));
+    let moved = Vec::from_iter(moved.into_iter().filter(|it| it.reason == MoveReason::Spread));
+    assert!(!moved.is_empty());
+    for it in &moved {
+        cluster.apply(move_removal(it.key()));
+        cluster.apply(PartitionChangeRecord {
+            partition_id: it.partition,
+            topic_id: TOPIC_ID,
+            replicas: Some(it.from.clone()),
+            directories: Some(vec![Uuid::nil(); 2]),
+            adding_replicas: Some(Vec::new()),
+            removing_replicas: Some(Vec::new()),
+            ..PartitionChangeRecord::default()
+        });
+    }
+    let again = cluster.round(1).0.started;
+    let is_repeated =
+        |it: &StartedMove| it.reason == MoveReason::Spread && moved.iter().any(|old| old.key() == it.key());
+    assert!(!again.iter().any(|it| is_repeated(&it.0)));
 }

@@ -50,4 +50,9 @@ impl Settings {
     pub(super) fn smoothing_ms(&self) -> Ms {
         4 * self.interval_ms
     }
+
+    /// How long continuous balancing leaves a partition alone after it has moved it for an even load.
+    pub(super) fn cooldown_ms(&self) -> Ms {
+        20 * self.interval_ms
+    }
 }
