@@ -90,6 +90,11 @@ impl Baseline {
     }
 }
 
+/// True if `objective` concerns a topic that no longer exists.
+pub(super) fn lacks_topic(objective: &Objective, states: &States) -> bool {
+    matches!(objective, Objective::ReplicationFactor { topic, .. } if partitions_of(states, topic).next().is_none())
+}
+
 fn wrong_factor(states: &States, topic: &str, factor: u16) -> Option<String> {
     if partitions_of(states, topic).next().is_none() {
         return Some(format!("topic {topic} was deleted during the move"));
@@ -128,6 +133,7 @@ mod tests {
 
         let recreated = states(&[("b", 0, &[2])]);
         assert!(baseline.unmet(&resize, &recreated, &[]).unwrap().contains("deleted"));
+        assert!(lacks_topic(&resize, &recreated) && !lacks_topic(&resize, &after));
         assert!(baseline.unmet(&decommission, &recreated, &[]).unwrap().contains("b-0"));
         assert_eq!(baseline.unmet(&Objective::Drain { broker: 2 }, &recreated, &[]), None);
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use indicatif::HumanBytes;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::outcome::lacks_topic;
 use super::{FOLLOW_HINT, GOALS_PER_REQUEST, GoalPlan, Outcome, describe, upgrade_wait};
 use crate::admin::cluster::{self, EndpointType};
 use crate::admin::partition_states::partition_states;
@@ -209,8 +210,14 @@ impl Watch<'_> {
         let states = partition_states(self.client).await?;
         let nodes = cluster::describe(self.client, EndpointType::Broker).await?.nodes;
         let registered: Vec<_> = nodes.iter().map(|node| node.id).collect();
+        // One deleted topic does not fail the change of many, as with `--all`.
+        let (deleted, others): (Vec<_>, Vec<_>) =
+            objectives.iter().partition(|it| objectives.len() > 1 && lacks_topic(it, &states));
+        deleted
+            .iter()
+            .for_each(|it| self.warn(&format!("The goal to {it} has ended, because the topic was deleted")));
         let mut unmet =
-            objectives.iter().find_map(|it| Some((it, baseline.unmet(it, &states, &registered)?)));
+            others.into_iter().find_map(|it| Some((it, baseline.unmet(it, &states, &registered)?)));
         // The metadata cannot tell a balance that was reached from one that was cancelled.
         if objectives.contains(&Objective::Balance) && self.client.now() - self.seen_at > GAP_MS_MAX {
             let why = match balance::preview(self.client, objectives).await {
