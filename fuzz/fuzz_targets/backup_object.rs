@@ -3,6 +3,7 @@
 //! Input: a whole object. Also: a kind, JSON up to the first zero byte, and a body, for which the target builds a valid envelope.
 
 #![no_main]
+#![allow(clippy::disallowed_types)] // `fuzz_target!` writes its debug output to a file.
 
 use libfuzzer_sys::fuzz_target;
 use ottla_backup::backup::dump::{Dump, decode};

@@ -190,8 +190,7 @@ impl ReplicaManager {
 
     fn update_mirroring(&self, image: &Arc<MetadataImage>, topics: &[TopicId]) {
         for topic in topics.iter().filter_map(|id| self.topic_by_id(*id)) {
-            let is_read_only =
-                image.copied_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped);
+            let is_read_only = image.copied_topic(topic.id).is_some_and(|it| it.state != TopicState::Stopped);
             for partition in topic.iter() {
                 let (image, stops_writes) =
                     (Arc::clone(image), is_read_only && partition.mirrored().is_none());

@@ -94,11 +94,12 @@ async fn check_pages(
     checked: &mut CheckedPages,
 ) -> Result<(), BackupError> {
     for page in pages {
-        if !checked.contains_key(&page.object) {
-            store.page(page).await?;
-            if page.chunk_count >= LARGE_PAGE_CHUNKS {
-                checked.insert(page.object, Instant::now());
-            }
+        if checked.contains_key(&page.object) {
+            continue;
+        }
+        store.page(page).await?;
+        if page.chunk_count >= LARGE_PAGE_CHUNKS {
+            checked.insert(page.object, Instant::now());
         }
     }
     Ok(())

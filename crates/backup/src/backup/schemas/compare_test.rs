@@ -12,7 +12,7 @@ fn version(subject: &str, version: i32, id: i32, text: &str) -> Record {
 }
 
 fn with(mut record: Record, field: &str, value: Value) -> Record {
-    record.1.as_mut().unwrap()[field] = value;
+    record.1.as_mut().expect("it is no tombstone")[field] = value;
     record
 }
 

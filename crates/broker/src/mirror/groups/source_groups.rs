@@ -363,12 +363,7 @@ impl SourceReader<'_> {
             });
             let (name, partitions) = (text(&topic.name).into(), partitions.collect());
             let topic_id = original.id.unwrap_or(TopicId::NIL).0;
-            request.topics.push(OffsetCommitRequestTopic {
-                name,
-                topic_id,
-                partitions,
-                ..Default::default()
-            });
+            request.topics.push(OffsetCommitRequestTopic { name, topic_id, partitions });
         }
         // Version 10 sends the ids, so that the source also rejects a topic that was recreated after the check.
         let version_max = if request.topics.iter().any(|it| it.topic_id.is_nil()) { 9 } else { 10 };

@@ -3,7 +3,9 @@
 use crate::config::Layers;
 use crate::metadata::MetadataImage;
 use crate::metadata::features::METADATA_VERSION;
-use crate::metadata::supported::{BACKUP_RESTORE, KRAFT_VERSION, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION};
+use crate::metadata::supported::{
+    BACKUP_RESTORE, KRAFT_VERSION, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION,
+};
 use crate::metadata::versions::ELIGIBLE_LEADER_REPLICAS;
 use crate::metadata::{balance, deleted_topics, mirrors};
 use crate::schema::metadata::FeatureLevelRecord;
@@ -67,7 +69,10 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
         return invalid("The controller sets this level while deleted topics are kept.".to_owned());
     }
     if name == mirrors::FEATURE {
-        return invalid("The first mirror or restore of a backup raises this level, and `ottla mirror purge` lowers it.".to_owned());
+        return invalid(
+            "The first mirror or restore of a backup raises this level, and `ottla mirror purge` lowers it."
+                .to_owned(),
+        );
     }
     if name == SCHEMA_VALIDATION {
         return invalid("Topic settings turn validation on, and this level stays 0.".to_owned());

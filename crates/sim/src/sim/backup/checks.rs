@@ -256,7 +256,7 @@ impl PointCheck<'_> {
             let all = it.outputs.iter().try_for_each(|id| self.check_present(*id, visible));
             all.map_err(|why| format!("skips input whose output is not restored: {why}"))
         };
-        let newest = acked().filter(|it| it.span.ended < cut.began).last();
+        let newest = acked().rfind(|it| it.span.ended < cut.began);
         if offset < 0 {
             return require(newest.is_none(), || format!("has lost its commit {newest:?}"));
         }
