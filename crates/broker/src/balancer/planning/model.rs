@@ -225,12 +225,11 @@ impl<'a> Model<'a> {
         }
         by_goal.retain(|goal, _| !proposals.obstacles.contains_key(*goal));
         for (goal, (first, count)) in by_goal {
-            let subject = match count {
-                1 => format!("{} is offline, so it", self.name(first)),
-                _ => format!("{count} partitions, such as {}, are offline, so they", self.name(first)),
-            };
+            let others = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
             let why = format!(
-                "{subject} cannot be copied; start a replica, delete the topic, or accept the loss as in docs/runbooks/partition-offline.md"
+                "{} is offline{others}, so it cannot be copied; start a replica, delete the topic, or accept the loss as in \
+                 docs/runbooks/partition-offline.md",
+                self.name(first)
             );
             proposals.obstacles.insert(goal.to_owned(), why);
             proposals.waiting_for_leaders.insert(goal.to_owned());

@@ -48,8 +48,9 @@ pub(super) fn preview(
     let model = Model::new(facts, &demands, &occupied, traffic, running);
     let mut proposals = model.propose(if balances { Scope::Balance } else { Scope::Place });
     // One lost partition must not keep the other partitions of a dead broker under-replicated.
+    let has_moves = proposals.moves.iter().any(|it| keys.contains(&it.goal));
     for key in objectives.iter().filter(|it| it.leaving_broker().is_some()).map(Objective::key) {
-        if proposals.waiting_for_leaders.contains(&key) {
+        if has_moves && proposals.waiting_for_leaders.contains(&key) {
             let why = proposals.obstacles.remove(&key).unwrap_or_default();
             notes.push(format!("{}. The other partitions move meanwhile.", sentence(&why)));
         }
