@@ -207,7 +207,11 @@ fn reads_above_the_high_watermark_are_found() {
 
 #[test]
 fn replicas_that_join_before_they_have_everything_are_found() {
-    is_found(Bug::JoinsBehind, 447);
+    let kills_at_join = |options: &ClusterOptions| {
+        let mut steps = options.scripts.iter().flatten();
+        steps.any(|step| matches!(step.fault, Fault::KillAtJoin { .. }))
+    };
+    is_found_where(Bug::JoinsBehind, 1, kills_at_join);
 }
 
 #[test]
