@@ -192,6 +192,7 @@ class Services:
                 Registry(node).request("GET", "/subjects")
 
 
+@pytest.mark.long
 def test_rolling_restarts_secure_a_cluster_without_a_failed_call(ends, new_broker, reader, tmp_path):
     reader.follow(examples(section("A new cluster"))[0])
     store = tmp_path / "store"
