@@ -3,23 +3,24 @@
 //! Every node has a `server.properties` of its own in the cluster's directory, written once and then left as it is; so a
 //! single node can be killed, and started again by `ottla start --config`, while the others run.
 
-mod secure;
-
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use self::secure::Credentials;
+use super::local_cluster::process::{send_signal, start_command};
+use super::local_cluster::secure::Credentials;
+use super::local_cluster::{NODES_MAX, Topology, props};
 use super::start::{CONSOLE_LINE, REGISTRY_LINE};
-use super::{CliError, overrides, say};
+use super::{CliError, Environment, overrides, read_config, say};
 use crate::config::Props;
 use crate::config::directories::{DirectoryError, MetaProperties};
 use crate::config::property::split_list;
@@ -27,10 +28,8 @@ use crate::config::{file, schema_registry};
 use crate::env::Env;
 use crate::env::disk::replace_secret_file;
 use crate::node::READY_LINE;
-use crate::types::{CollectBTree, uuid_to_base64};
+use crate::types::uuid_to_base64;
 
-/// The most nodes; more would only be in each other's way.
-const NODES_MAX: u16 = 9;
 /// The most controllers, which is what Kafka's users run at most.
 const CONTROLLERS_MAX: u16 = 5;
 /// The setting that says how many nodes a cluster was made with, and at which ports.
@@ -87,7 +86,7 @@ pub(super) fn run(env: &Env, args: &DevClusterArgs) -> Result<ExitCode, CliError
         members.iter().for_each(|member| println!("{}", member.config.display()));
         if args.secure {
             // Scripts read the paths from stdout.
-            eprintln!("{}", Credentials::in_dir(&args.data_dir).instructions(&members));
+            eprintln!("{}", Credentials::in_dir(&args.data_dir).instructions(&topology(args)));
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -140,12 +139,12 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
         return Err(CliError::Other(why));
     }
     if args.secure && !is_secure {
-        credentials.create(env, &members)?;
+        credentials.create(env, &topology(args))?;
     }
     for member in &members {
         let mut props = properties(args, member);
         if args.secure {
-            credentials.secure(&mut props, member, &members, member.port + 2 * args.nodes);
+            credentials.secure(&mut props, member.id.into(), &topology(args), member.port + 2 * args.nodes);
         }
         if env.disk.metadata(&member.config).is_ok() {
             let there =
@@ -177,7 +176,11 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
             .map_err(|e| DirectoryError::io("Cannot write", &member.config, e))?;
     }
     if args.secure {
-        credentials.format_nodes(env, &members, &cluster_id(env, &members)?)?;
+        let cluster_id = cluster_id(env, &members)?;
+        for member in &members {
+            let (config, _) = read_config(env, &member.config, &Environment::new())?;
+            credentials.format_node(env, &config, &cluster_id)?;
+        }
     }
     Ok(members)
 }
@@ -209,49 +212,33 @@ fn controllers(nodes: u16) -> u16 {
     if most.is_multiple_of(2) { most - 1 } else { most }
 }
 
-fn properties(args: &DevClusterArgs, member: &Member) -> Props {
-    let (nodes, controllers) = (args.nodes, controllers(args.nodes));
-    let controller_port = |id: u16| args.port + nodes + id - 1;
-    let voters: Vec<String> =
-        (1..=controllers).map(|id| format!("{id}@localhost:{}", controller_port(id))).collect();
-    let is_controller = member.id <= controllers;
-    let mut listeners = format!("PLAINTEXT://127.0.0.1:{}", member.port);
-    if is_controller {
-        listeners.push_str(&format!(",CONTROLLER://127.0.0.1:{}", controller_port(member.id)));
+fn topology(args: &DevClusterArgs) -> Topology {
+    Topology {
+        host: "localhost",
+        broker_ports: (0..args.nodes).map(|index| args.port + index).collect(),
+        controller_ports: (0..controllers(args.nodes)).map(|index| args.port + args.nodes + index).collect(),
     }
-    let (replicas, in_sync) = (nodes.min(3).to_string(), if nodes < 3 { "1" } else { "2" });
+}
+
+fn properties(args: &DevClusterArgs, member: &Member) -> Props {
+    let nodes = args.nodes;
     let absolute = std::path::absolute(&member.data).unwrap_or_else(|_| member.data.clone());
     let data = absolute.to_string_lossy().into_owned();
-    let (id, voters) = (member.id.to_string(), voters.join(","));
-    let advertised = format!("PLAINTEXT://localhost:{}", member.port);
     // An HTTP listener must not take a port that another node is about to bind.
     let http_port = |first: u16| {
         let overlaps = args.port < first + nodes && first.saturating_sub(args.port) < 3 * nodes;
         if overlaps { 0 } else { first + member.id - 1 }
     };
     let http = format!("127.0.0.1:{}", http_port(HTTP_PORT));
-    let all = [
-        ("http.listener", http.as_str()),
+    let mut settings = topology(args).settings(member.id.into());
+    settings.extend(props(&[
+        ("http.listener", &http),
         ("http.listener.fallback", "true"),
-        ("process.roles", if is_controller { "broker,controller" } else { "broker" }),
-        ("node.id", &id),
-        ("listeners", &listeners),
-        ("advertised.listeners", &advertised),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"),
-        ("controller.listener.names", "CONTROLLER"),
-        (VOTERS, &voters),
         ("log.dirs", &data),
-        ("default.replication.factor", &replicas),
-        ("min.insync.replicas", in_sync),
-        ("offsets.topic.replication.factor", &replicas),
-        ("transaction.state.log.replication.factor", &replicas),
-        ("transaction.state.log.min.isr", in_sync),
-        ("share.coordinator.state.topic.replication.factor", &replicas),
-        ("share.coordinator.state.topic.min.isr", in_sync),
-    ];
-    let mut props = all.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_btree();
-    schema_registry::listen_on_loopback(&mut props, http_port(schema_registry::DEFAULT_PORT));
-    props
+    ]));
+    schema_registry::listen_on_loopback(&mut settings, http_port(schema_registry::DEFAULT_PORT));
+    settings
 }
 
 /// The cluster that a node with data belongs to, or a fresh one.
@@ -266,25 +253,12 @@ fn cluster_id(env: &Env, members: &[Member]) -> Result<String, CliError> {
 
 fn start(member: &Member, cluster_id: &str, args: &DevClusterArgs) -> Result<Child, CliError> {
     let failed = |e: std::io::Error| CliError::Other(format!("cannot start node {}: {e}", member.id));
-    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command.arg("start").arg("--config").arg(&member.config).args(["--cluster-id", cluster_id]);
+    let mut command = start_command(cluster_id, Signal::TERM).map_err(failed)?;
+    command.arg("--config").arg(&member.config);
     if let Some(filter) = &args.log {
         command.args(["--log", filter]);
     }
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    #[cfg(target_os = "linux")]
-    stop_with_parent(&mut command);
-    command.spawn().map_err(failed)
-}
-
-/// Has the kernel stop the node when the calling thread exits, because `kill_on_drop` does nothing after SIGKILL.
-#[cfg(target_os = "linux")]
-fn stop_with_parent(command: &mut Command) {
-    use rustix::process::{Signal, set_parent_process_death_signal};
-
-    let request = || set_parent_process_death_signal(Some(Signal::TERM)).map_err(std::io::Error::from);
-    // SAFETY: The closure makes one system call, and neither allocates nor takes a lock.
-    unsafe { command.pre_exec(request) };
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)
 }
 
 async fn supervise(
@@ -318,7 +292,7 @@ async fn supervise(
                 tokio::select! {
                     biased;
                     ended = child.wait() => break ended,
-                    Ok(()) = stop.changed() => tell(&child),
+                    Ok(()) = stop.changed() => send_signal(&child, Signal::TERM),
                 }
             };
             if !ended.as_ref().is_ok_and(ExitStatus::success) {
@@ -365,10 +339,10 @@ async fn supervise(
                 serving += usize::from(line.contains(READY_LINE));
                 if serving == members.len() && line.contains(READY_LINE) {
                     if args.secure {
-                        say(&Credentials::in_dir(&args.data_dir).instructions(members));
+                        say(&Credentials::in_dir(&args.data_dir).instructions(&topology(args)));
                     }
                     addresses.iter().for_each(|line| say(line));
-                    say(&format!("The cluster serves: --bootstrap-server {}", bootstrap_servers(members)));
+                    say(&format!("The cluster serves: --bootstrap-server {}", topology(args).bootstrap_servers()));
                 }
             }
         }
@@ -381,10 +355,6 @@ async fn supervise(
         return Err(CliError::Other(why.to_owned()));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn bootstrap_servers(members: &[Member]) -> String {
-    members.iter().map(|member| format!("localhost:{}", member.port)).collect::<Vec<_>>().join(",")
 }
 
 fn place(member: &Member) -> String {
@@ -405,22 +375,13 @@ async fn forward(id: u16, from: impl AsyncRead + Unpin, lines: mpsc::Sender<(u16
     }
 }
 
-/// Tells a node to stop, if it has not ended: its number may be that of another process then.
-fn tell(node: &Child) {
-    if let Some(pid) = node.id().and_then(|pid| rustix::process::Pid::from_raw(pid as i32)) {
-        // It may be about to end.
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::{Environment, read_config};
     use super::*;
 
     #[test]
     fn controllers_are_an_odd_number_of_the_nodes() {
-        let of: Vec<u16> = (1..=NODES_MAX).map(controllers).collect();
+        let of: Vec<u16> = (1..=NODES_MAX.into()).map(controllers).collect();
         assert_eq!(of, [1, 1, 3, 3, 5, 5, 5, 5, 5]);
     }
 
@@ -493,7 +454,7 @@ mod tests {
             );
         }
         let before = secrets.map(read);
-        assert!(!Credentials::in_dir(&args.data_dir).instructions(&members).contains(&before[0]));
+        assert!(!Credentials::in_dir(&args.data_dir).instructions(&topology(&args)).contains(&before[0]));
         assert!(!read("node-2.properties").contains("PLAINTEXT"));
         prepare(&env, &args).unwrap();
         assert_eq!(secrets.map(read), before);

@@ -17,12 +17,14 @@ mod docker_volumes;
 mod dry_run_disk;
 mod info;
 mod kafka_tools;
+pub(crate) mod local_cluster;
 pub mod logging;
 mod mend;
 mod migrate;
 mod runtime;
 pub mod sole_controller;
 pub mod start;
+mod test_cluster;
 
 /// `ottla format`: prepares storage directories, as Kafka's storage tool does.
 pub mod format {
@@ -71,6 +73,8 @@ enum Command {
     },
     /// Run a cluster on this machine for development and tests
     DevCluster(dev_cluster::DevClusterArgs),
+    /// Run a temporary cluster for one test, controlled through standard input
+    TestCluster(test_cluster::TestClusterArgs),
     /// Run a node from KAFKA_… variables, as Kafka's container images do
     DockerStart(docker_start::DockerStartArgs),
     /// Write the properties that docker-start would use to a file
@@ -206,6 +210,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
             start::run(&env, &args, &environment)
         }
         Command::DevCluster(args) => dev_cluster::run(&env, &args),
+        Command::TestCluster(args) => Ok(test_cluster::run(&env, &args)),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
         Command::DockerConfigure { file } => docker_start::configure(&env, &file, &environment),
         Command::Topics(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {

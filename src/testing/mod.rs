@@ -15,14 +15,13 @@
 //! The module installs no signal handler or logger, and never exits the process. Nodes log to the global `tracing` subscriber, if the
 //! test sets one. The soft limit on open files is raised to the hard limit, because all nodes share it.
 
-mod layout;
 mod node_thread;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use self::layout::Layout;
 use self::node_thread::NodeThread;
+use crate::cli::local_cluster::layout::Layout;
 use crate::cli::start::StartArgs;
 use crate::env::{Env, open_files};
 use crate::types::NodeId;
@@ -72,7 +71,7 @@ impl Cluster {
         open_files::allow_all();
         let layout = or_panic(Layout::new(nodes, settings));
         let mut cluster = Cluster { running: BTreeMap::new(), layout };
-        for id in cluster.layout.node_ids() {
+        for id in cluster.layout.topology.node_ids() {
             or_panic(cluster.spawn(id, adapt));
         }
         or_panic(cluster.wait_until_ready());
@@ -82,7 +81,7 @@ impl Cluster {
     /// The value for a client's `bootstrap.servers`: the `host:port` of every node in the order of their IDs, separated by commas.
     /// It does not change when nodes stop or restart.
     pub fn bootstrap_servers(&self) -> String {
-        self.layout.bootstrap_servers()
+        self.layout.topology.bootstrap_servers()
     }
 
     /// Shuts a node down gracefully. It keeps its data and its address.
@@ -107,8 +106,7 @@ impl Cluster {
     #[track_caller]
     pub fn start_node(&mut self, id: i32) {
         or_panic(self.spawn(id, &mut |_, _| Env::os()));
-        let controllers = self.layout.controller_ids();
-        if 2 * self.running.range(controllers.clone()).count() > controllers.count() {
+        if self.layout.topology.is_quorum(self.running.keys().copied()) {
             or_panic(self.wait_until_ready());
         }
     }
@@ -121,7 +119,7 @@ impl Cluster {
         if self.running.contains_key(&id) {
             return Err(format!("node {id} is already running"));
         }
-        let mut args = self.layout.start_args(id)?;
+        let mut args = self.layout.start_args(id, |_, _| ())?;
         let env = adapt(id, &mut args);
         self.running.insert(id, NodeThread::spawn(id, args, env)?);
         Ok(())

@@ -41,7 +41,7 @@ impl Signals {
 }
 
 /// Installs the handlers at once. The future completes when one of the signals arrives.
-pub(super) fn interrupted() -> Result<impl Future<Output = ()>, AdminError> {
+pub(in crate::cli) fn interrupted() -> Result<impl Future<Output = ()>, AdminError> {
     let mut signals = Signals::install()?;
     Ok(async move { _ = signals.next().await })
 }

@@ -15,7 +15,7 @@ pub(super) mod export;
 pub(super) mod feature_levels;
 mod goals;
 pub(super) mod groups;
-mod interrupt;
+pub(super) mod interrupt;
 mod json;
 mod key_separator;
 pub(super) mod log;

@@ -1,4 +1,4 @@
-//! `ottla dev-cluster --secure`: a CA, a certificate for each node, an admin user, and the settings that use them.
+//! `--secure`: a CA, a certificate for each node, an admin user, and the settings that use them.
 //!
 //! Clients log in with SCRAM over TLS. Nodes authenticate each other with their certificates, so they share no password.
 
@@ -11,39 +11,39 @@ use rcgen::{
     KeyUsagePurpose, date_time_ymd,
 };
 
-use super::Member;
+use super::Topology;
+use crate::cli::CliError;
 use crate::cli::format::{self, FormatOptions};
 use crate::cli::logging::civil;
-use crate::cli::{CliError, Environment, read_config};
 use crate::config::directories::DirectoryError;
-use crate::config::{Props, file};
+use crate::config::{BrokerConfig, Props, file};
 use crate::env::Env;
 use crate::env::disk::{read_file, replace_file, replace_secret_file};
-use crate::types::Ms;
+use crate::types::{Ms, NodeId};
 
 const CA: &str = "ca.pem";
 const CA_KEY: &str = "ca.key";
 const PASSWORD: &str = "admin.password";
 const JAVA_SETTINGS: &str = "admin.properties";
 const LIBRDKAFKA_SETTINGS: &str = "admin-librdkafka.properties";
-const ADMIN: &str = "admin";
-const MECHANISMS: [&str; 2] = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
+pub(in crate::cli) const ADMIN: &str = "admin";
+pub(in crate::cli) const MECHANISMS: [&str; 2] = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const DAY_MS: Ms = 86_400_000;
 const VALID_DAYS: Ms = 3650;
 
 /// The directory of a secure cluster.
-pub(super) struct Credentials {
+pub(in crate::cli) struct Credentials {
     /// Absolute, so that the settings work from any directory.
     dir: PathBuf,
 }
 
 impl Credentials {
-    pub(super) fn in_dir(dir: &Path) -> Credentials {
+    pub(in crate::cli) fn in_dir(dir: &Path) -> Credentials {
         Credentials { dir: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()) }
     }
 
-    pub(super) fn exist(&self, env: &Env) -> bool {
+    pub(in crate::cli) fn exist(&self, env: &Env) -> bool {
         env.disk.exists(&self.dir.join(CA))
     }
 
@@ -52,7 +52,7 @@ impl Credentials {
     }
 
     /// Writes the CA's certificate last, so that an interrupted run is repeated from the start.
-    pub(super) fn create(&self, env: &Env, members: &[Member]) -> Result<(), CliError> {
+    pub(in crate::cli) fn create(&self, env: &Env, topology: &Topology) -> Result<(), CliError> {
         let write_secret = |name: &str, content: &str| {
             let path = self.dir.join(name);
             replace_secret_file(&*env.disk, &path, content.as_bytes())
@@ -62,8 +62,8 @@ impl Credentials {
         let now = env.clock.now();
         let ca = create_ca(now).map_err(failed)?;
         write_secret(CA_KEY, &ca.key().serialize_pem())?;
-        for member in members {
-            write_secret(&keystore(member), &issue(&ca, member, now).map_err(failed)?)?;
+        for id in topology.node_ids() {
+            write_secret(&keystore(id), &issue(&ca, id, now).map_err(failed)?)?;
         }
 
         let mut random = [0; 18];
@@ -72,13 +72,13 @@ impl Credentials {
             .map_err(|e| CliError::Other(format!("Cannot create a password: {e}")))?;
         let password = URL_SAFE_NO_PAD.encode(random);
         write_secret(PASSWORD, &password)?;
-        let java = self.java(members, &password).map(|(key, value)| (key.to_owned(), value));
+        let java = self.java(topology, &password).map(|(key, value)| (key.to_owned(), value));
         write_secret(
             JAVA_SETTINGS,
             &file::write(&java.into(), "Client settings for Java", &format::java_date(now)),
         )?;
         // librdkafka's tools do not undo the escapes of a Java properties file.
-        write_secret(LIBRDKAFKA_SETTINGS, &lines("", &self.librdkafka(members, &password)))?;
+        write_secret(LIBRDKAFKA_SETTINGS, &lines("", &self.librdkafka(topology, &password)))?;
 
         let path = self.dir.join(CA);
         Ok(replace_file(&*env.disk, &path, ca.pem().as_bytes())
@@ -86,13 +86,19 @@ impl Credentials {
     }
 
     /// Replaces the plaintext client listener in a node's settings, and adds one for the brokers at `internal_port`.
-    pub(super) fn secure(&self, props: &mut Props, member: &Member, members: &[Member], internal_port: u16) {
-        for (key, host) in [("listeners", "127.0.0.1"), ("advertised.listeners", "localhost")] {
+    pub(in crate::cli) fn secure(
+        &self,
+        props: &mut Props,
+        id: NodeId,
+        topology: &Topology,
+        internal_port: u16,
+    ) {
+        for (key, host) in [("listeners", "127.0.0.1"), ("advertised.listeners", topology.host)] {
             let listeners = props.entry(key.to_owned()).or_default();
             *listeners =
                 format!("{},INTERNAL://{host}:{internal_port}", listeners.replace("PLAINTEXT:", "SASL_SSL:"));
         }
-        let nodes = members.iter().map(|member| format!(";User:CN={}", common_name(member)));
+        let nodes = topology.node_ids().map(|id| format!(";User:CN={}", common_name(id)));
         let super_users = format!("User:{ADMIN}{}", nodes.collect::<String>());
         let settings = [
             ("listener.security.protocol.map", "SASL_SSL:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL"),
@@ -100,7 +106,7 @@ impl Credentials {
             ("http.security.protocol", "SASL_SSL"),
             ("schema.registry.security.protocol", "SASL_SSL"),
             ("ssl.keystore.type", "PEM"),
-            ("ssl.keystore.location", &self.path(&keystore(member))),
+            ("ssl.keystore.location", &self.path(&keystore(id))),
             ("ssl.truststore.type", "PEM"),
             ("ssl.truststore.location", &self.path(CA)),
             ("listener.name.internal.ssl.client.auth", "required"),
@@ -116,31 +122,35 @@ impl Credentials {
         }
     }
 
-    /// Formats the nodes that are not formatted yet, with the admin user.
-    pub(super) fn format_nodes(
-        &self,
-        env: &Env,
-        members: &[Member],
-        cluster_id: &str,
-    ) -> Result<(), CliError> {
+    pub(in crate::cli) fn ca_file(&self) -> String {
+        self.path(CA)
+    }
+
+    pub(in crate::cli) fn password(&self, env: &Env) -> Result<String, CliError> {
         let path = self.dir.join(PASSWORD);
         let password =
             read_file(&*env.disk, &path, 1024).map_err(|e| DirectoryError::io("Cannot read", &path, e))?;
-        let password = String::from_utf8_lossy(&password);
-        let scram =
-            MECHANISMS.map(|mechanism| format!("{mechanism}=[name={ADMIN},password={}]", password.trim()));
+        Ok(String::from_utf8_lossy(&password).trim().to_owned())
+    }
+
+    /// Formats a node with the admin user, unless it is formatted already.
+    pub(in crate::cli) fn format_node(
+        &self,
+        env: &Env,
+        config: &BrokerConfig,
+        cluster_id: &str,
+    ) -> Result<(), CliError> {
+        let password = self.password(env)?;
+        let scram = MECHANISMS.map(|mechanism| format!("{mechanism}=[name={ADMIN},password={password}]"));
         let options =
             FormatOptions { ignore_formatted: true, scram: scram.into(), ..FormatOptions::new(cluster_id) };
-        for member in members {
-            let (config, _) = read_config(env, &member.config, &Environment::new())?;
-            format::format(env, &config, &options, &mut drop)?;
-        }
+        format::format(env, config, &options, &mut drop)?;
         Ok(())
     }
 
-    fn java(&self, members: &[Member], password: &str) -> [(&'static str, String); 6] {
+    pub(in crate::cli) fn java(&self, topology: &Topology, password: &str) -> [(&'static str, String); 6] {
         [
-            ("bootstrap.servers", super::bootstrap_servers(members)),
+            ("bootstrap.servers", topology.bootstrap_servers()),
             ("security.protocol", "SASL_SSL".to_owned()),
             ("ssl.truststore.type", "PEM".to_owned()),
             ("ssl.truststore.location", self.path(CA)),
@@ -152,9 +162,13 @@ impl Credentials {
         ]
     }
 
-    fn librdkafka(&self, members: &[Member], password: &str) -> [(&'static str, String); 6] {
+    pub(in crate::cli) fn librdkafka(
+        &self,
+        topology: &Topology,
+        password: &str,
+    ) -> [(&'static str, String); 6] {
         [
-            ("bootstrap.servers", super::bootstrap_servers(members)),
+            ("bootstrap.servers", topology.bootstrap_servers()),
             ("security.protocol", "SASL_SSL".to_owned()),
             ("ssl.ca.location", self.path(CA)),
             ("sasl.mechanism", MECHANISMS[0].to_owned()),
@@ -164,10 +178,10 @@ impl Credentials {
     }
 
     /// The client settings for a terminal. They leave the password out, because this output often ends up in a CI log.
-    pub(super) fn instructions(&self, members: &[Member]) -> String {
+    pub(in crate::cli) fn instructions(&self, topology: &Topology) -> String {
         const HIDDEN: &str = "PASSWORD";
         let python = [
-            ("bootstrap_servers", format!("{:?},", super::bootstrap_servers(members))),
+            ("bootstrap_servers", format!("{:?},", topology.bootstrap_servers())),
             ("security_protocol", "\"SASL_SSL\",".to_owned()),
             ("ssl_cafile", format!("{:?},", self.path(CA))),
             ("sasl_mechanism", format!("{:?},", MECHANISMS[0])),
@@ -181,9 +195,9 @@ impl Credentials {
              kafka-python:\n{}",
             self.path(PASSWORD),
             self.path(JAVA_SETTINGS),
-            lines("  ", &self.java(members, HIDDEN)),
+            lines("  ", &self.java(topology, HIDDEN)),
             self.path(LIBRDKAFKA_SETTINGS),
-            lines("  ", &self.librdkafka(members, HIDDEN)),
+            lines("  ", &self.librdkafka(topology, HIDDEN)),
             lines("  ", &python),
         )
     }
@@ -193,12 +207,12 @@ fn lines(indent: &str, settings: &[(&str, String)]) -> String {
     settings.iter().map(|(key, value)| format!("{indent}{key}={value}\n")).collect()
 }
 
-fn common_name(member: &Member) -> String {
-    format!("node-{}", member.id)
+fn common_name(id: NodeId) -> String {
+    format!("node-{id}")
 }
 
-fn keystore(member: &Member) -> String {
-    format!("node-{}.pem", member.id)
+fn keystore(id: NodeId) -> String {
+    format!("node-{id}.pem")
 }
 
 fn parameters(common_name: &str, hosts: &[&str], now: Ms) -> Result<CertificateParams, rcgen::Error> {
@@ -222,8 +236,8 @@ fn create_ca(now: Ms) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error>
 }
 
 /// The key and the certificate of a node, in PEM.
-fn issue(ca: &CertifiedIssuer<'_, KeyPair>, member: &Member, now: Ms) -> Result<String, rcgen::Error> {
-    let mut parameters = parameters(&common_name(member), &["localhost", "127.0.0.1", "::1"], now)?;
+fn issue(ca: &CertifiedIssuer<'_, KeyPair>, id: NodeId, now: Ms) -> Result<String, rcgen::Error> {
+    let mut parameters = parameters(&common_name(id), &["localhost", "127.0.0.1", "::1"], now)?;
     parameters.is_ca = IsCa::ExplicitNoCa;
     parameters.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -1,0 +1,163 @@
+//! The settings and credentials of a test cluster's nodes, and the description that its client receives.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::TestClusterArgs;
+use crate::cli::local_cluster::layout::{Layout, reject_assigned};
+use crate::cli::local_cluster::props;
+use crate::cli::local_cluster::secure::{ADMIN, Credentials, MECHANISMS};
+use crate::cli::start::StartArgs;
+use crate::cli::{CliError, Environment, overrides, read_properties, warnings};
+use crate::config::{BrokerConfig, Layers, Props};
+use crate::env::Env;
+use crate::types::{CollectBTree, NodeId};
+
+/// What a test cluster adds to the development defaults of `ottla start`. None of them changes which requests a broker accepts.
+const DEFAULTS: &[(&str, &str)] = &[
+    // Each partition costs a directory and its syncs at the start.
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    // A member learns of a new assignment only through a heartbeat.
+    ("group.consumer.assignment.interval.ms", "0"),
+    ("group.consumer.heartbeat.interval.ms", "100"),
+    ("group.consumer.min.heartbeat.interval.ms", "1"),
+    ("group.share.assignment.interval.ms", "0"),
+    ("group.share.heartbeat.interval.ms", "100"),
+    ("group.share.min.heartbeat.interval.ms", "1"),
+    ("group.streams.assignment.interval.ms", "0"),
+    ("group.streams.heartbeat.interval.ms", "100"),
+    ("group.streams.min.heartbeat.interval.ms", "1"),
+    ("group.streams.initial.rebalance.delay.ms", "0"),
+];
+
+/// Overriding one of these would make the reported addresses wrong.
+const ASSIGNED_SETTINGS: &[&str] = &[
+    "http.listener",
+    "http.security.protocol",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "schema.registry.listener",
+    "schema.registry.security.protocol",
+];
+
+pub(super) struct NodeSettings {
+    pub(super) args: StartArgs,
+    pub(super) log_file: PathBuf,
+    /// The ports of the HTTP listener and the schema registry.
+    pub(super) http_ports: Vec<u16>,
+}
+
+pub(super) struct ClusterSettings {
+    pub(super) layout: Layout,
+    nodes: Vec<NodeSettings>,
+    /// The settings with which a Java client logs in as the super user.
+    pub(super) client: Props,
+    /// The first line of the output.
+    pub(super) description: Value,
+}
+
+impl ClusterSettings {
+    pub(super) fn new(env: &Env, args: &TestClusterArgs) -> Result<ClusterSettings, CliError> {
+        let settings = overrides(&args.overrides)?;
+        check(&settings, args).map_err(CliError::Other)?;
+        let pairs: Vec<_> = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let mut layout = Layout::new(args.nodes, &pairs).map_err(CliError::Other)?;
+        let mut reserve = || layout.reserve_ports(args.nodes).map_err(CliError::Other);
+        let http_ports = reserve()?;
+        let registry_ports = cfg!(feature = "schema-registry").then(&mut reserve).transpose()?;
+        let internal_ports = args.secure.then(reserve).transpose()?;
+
+        let credentials = Credentials::in_dir(layout.data_dir());
+        let (mut client, mut security) = (Props::new(), Value::Null);
+        if args.secure {
+            credentials.create(env, &layout.topology)?;
+            let password = credentials.password(env)?;
+            let owned = |(key, value): (&str, String)| (key.to_owned(), value);
+            client = credentials.java(&layout.topology, &password).map(owned).into();
+            security = json!({
+                "username": ADMIN,
+                "password": password,
+                "mechanism": MECHANISMS[0],
+                "ca_file": credentials.ca_file(),
+                "java": client,
+                "librdkafka": Props::from(credentials.librdkafka(&layout.topology, &password).map(owned)),
+            });
+        }
+
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let url = |port: u16| format!("{}://{}", if args.secure { "https" } else { "http" }, address(port));
+        let (mut nodes, mut described) = (Vec::new(), Vec::new());
+        for (index, id) in layout.topology.node_ids().enumerate() {
+            let (http, registry) = (http_ports[index], registry_ports.as_ref().map(|ports| ports[index]));
+            let start_args = layout.start_args(id, |topology, settings| {
+                settings.extend(props(DEFAULTS));
+                settings.extend(props(&[
+                    ("http.listener", &address(http)),
+                    ("http.listener.fallback", "false"),
+                    ("schema.registry.listener", &registry.map(address).unwrap_or_default()),
+                    ("schema.registry.listener.fallback", "false"),
+                ]));
+                if let Some(ports) = &internal_ports {
+                    credentials.secure(settings, id, topology, ports[index]);
+                }
+            });
+            let start_args = start_args.map_err(CliError::Other)?;
+            if args.secure {
+                let mut stated = overrides(&start_args.overrides)?;
+                stated.insert("log.dirs".to_owned(), layout.node_dir(id).to_string_lossy().into_owned());
+                let environment: Environment = super::nodes::environment()
+                    .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
+                    .collect_btree();
+                let layers = Layers::new(read_properties(env, None, stated, &environment)?);
+                credentials.format_node(env, &BrokerConfig::new(&layers)?, &layout.cluster_id)?;
+            }
+            let log_file = layout.node_dir(id).with_extension("log");
+            described.push(json!({
+                "id": id,
+                "address": layout.topology.address(id),
+                "schema_registry_url": registry.map(url),
+                "http_url": url(http),
+                "log_file": log_file.to_string_lossy(),
+            }));
+            let http_ports = registry.into_iter().chain([http]).collect();
+            nodes.push(NodeSettings { args: start_args, log_file, http_ports });
+        }
+        let description = json!({
+            "bootstrap_servers": layout.topology.bootstrap_servers(),
+            "schema_registry_url": described[0]["schema_registry_url"],
+            "cluster_id": layout.cluster_id,
+            "data_dir": layout.data_dir().to_string_lossy(),
+            "nodes": described,
+            "security": security,
+        });
+        Ok(ClusterSettings { layout, nodes, client, description })
+    }
+
+    /// The node must exist.
+    pub(super) fn node(&self, id: NodeId) -> &NodeSettings {
+        &self.nodes[id as usize - 1]
+    }
+}
+
+/// Rejects the settings that a node would accept, but with which the cluster is never ready or the test is not what it seems.
+fn check(settings: &Props, args: &TestClusterArgs) -> Result<(), String> {
+    reject_assigned(settings, ASSIGNED_SETTINGS)?;
+    if args.secure {
+        // The nodes themselves are super users.
+        reject_assigned(settings, &["super.users"])?;
+    }
+    // Nobody reads the log of a test that passes.
+    if let Some(unknown) = warnings(settings).into_iter().find(|it| it.starts_with("Unknown configuration")) {
+        return Err(unknown);
+    }
+    for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
+        let replicas = settings.get(key).and_then(|value| value.trim().parse::<i64>().ok());
+        if let Some(replicas) = replicas.filter(|replicas| *replicas > args.nodes.into()) {
+            return Err(format!("{key}={replicas} exceeds the number of nodes, which is {}", args.nodes));
+        }
+    }
+    Ok(())
+}
