@@ -50,6 +50,13 @@ impl Layout {
             data_dir: TempDir::with_prefix("ottla-test-")
                 .map_err(|e| format!("cannot create a temporary directory: {e}"))?,
         };
+        // log.dirs is a list, so a comma would put data where it is not deleted.
+        if layout.data_dir().to_str().is_none_or(|path| path.contains(',')) {
+            return Err(format!(
+                "cannot use {}: set TMPDIR to a UTF-8 path without commas",
+                layout.data_dir().display()
+            ));
+        }
         layout.topology.broker_ports = layout.reserve_ports(nodes)?;
         layout.topology.controller_ports = layout.reserve_ports(if nodes < 3 { 1 } else { 3 })?;
         Ok(layout)

@@ -1,12 +1,13 @@
 //! Executes the commands of a test cluster: acts on its nodes, and waits until clients can see the effect.
 
+use std::io::{self, Write as _};
 use std::rc::Rc;
 
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::TestClusterArgs;
-use super::nodes::{Nodes, log_exit};
+use super::nodes::Nodes;
 use super::protocol::{Command, Response, TopicSpec};
 use super::readiness::Probe;
 use super::settings::ClusterSettings;
@@ -78,7 +79,8 @@ impl TestCluster {
 
     /// Waits until a node exits between two commands, and logs the cause.
     pub(super) async fn unexpected_exit(&mut self) {
-        log_exit(&self.nodes.unexpected_exit().await);
+        let cause = self.nodes.unexpected_exit().await;
+        let _ = writeln!(io::stderr(), "ottla test-cluster: {cause}");
     }
 
     /// Kills the nodes and deletes their data.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::rc::Rc;
@@ -217,7 +217,7 @@ impl Nodes {
     pub(super) fn logs(&self, lines: usize) -> String {
         let section = |id: &NodeId| {
             let state = self.describe(*id);
-            let heading = state.split(". Its log").next().unwrap_or_default();
+            let heading = state.lines().next().unwrap_or_default();
             format!("--- {heading} ---\n{}", self.log_tail(*id, lines))
         };
         self.states.keys().map(section).collect()
@@ -238,9 +238,4 @@ impl Nodes {
         };
         read().unwrap_or_else(|error| format!("cannot read {}: {error}\n", path.display()))
     }
-}
-
-/// Reports an exit that no response has reported.
-pub(super) fn log_exit(cause: &str) {
-    let _ = writeln!(io::stderr(), "ottla test-cluster: {cause}");
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
-
 use ottla_coordinator::coordinator::routing::partition_for;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::protocol::TopicSpec;
 use super::settings::ClusterSettings;
+use crate::admin::cluster::{self, EndpointType};
 use crate::admin::topics::{self, LATEST, NewTopic, PartitionState, Topic};
 use crate::admin::{AdminClient, AdminError, ClientSettings, CoordinatorKind, KafkaError, Target};
 use crate::config::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -195,10 +195,11 @@ impl<'a> Probe<'a> {
         created.await.map_err(|cause| format!("cannot create topic {}: {cause}", spec.topic))
     }
 
-    /// Every running node lists exactly the running nodes as brokers.
+    /// Every running node knows that exactly the running nodes are unfenced. Metadata would still list a broker that was just fenced.
     async fn check_brokers(&self) -> Result<(), AdminError> {
         for &id in &self.running {
-            let brokers = self.client(id).await?.broker_ids().await?;
+            let nodes = cluster::describe(&*self.client(id).await?, EndpointType::Broker).await?.nodes;
+            let brokers: Vec<NodeId> = nodes.iter().filter(|it| !it.is_fenced).map(|it| it.id).collect();
             if brokers != self.running {
                 return not_yet(format!("node {id} lists the brokers {brokers:?}, not {:?}", self.running));
             }

@@ -14,7 +14,7 @@ use crate::config::{BrokerConfig, Layers, Props};
 use crate::env::Env;
 use crate::types::{CollectBTree, NodeId};
 
-/// What a test cluster adds to the development defaults of `ottla start`. None of them changes which requests a broker accepts.
+/// What a test cluster adds to the development defaults of `ottla start`. The reference of the command lists them.
 const DEFAULTS: &[(&str, &str)] = &[
     // Each partition costs a directory and its syncs at the start.
     ("offsets.topic.num.partitions", "1"),
