@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from ._binary import find_binary
 from ._process import ClusterError, Process
 
+LOG_LINES = 50
 T = TypeVar("T", "Node", "Security")
 
 
@@ -123,7 +124,7 @@ class Cluster:
         """Creates a topic, and returns when every running node knows its leaders."""
         self._request("create_topic", topic=topic, partitions=partitions, replication_factor=replication_factor, config=_as_properties(config))
 
-    def logs(self, lines: int = 50) -> str:
+    def logs(self, lines: int = LOG_LINES) -> str:
         """Returns the last lines of each node's log."""
         return str(self._request("logs", lines=lines)["logs"])
 
@@ -178,11 +179,21 @@ def _from_json(kind: type[T], fields: dict[str, Any]) -> T:
 
 
 def logs_for_report(cluster: Cluster) -> str:
-    """Does not raise `ClusterError`, which would hide the failure that is being reported."""
+    """Reads the files if the process has died, or still runs the command in which the test timed out. An error would hide the test's failure."""
+    if not cluster._process.is_busy:
+        with contextlib.suppress(ClusterError):
+            return cluster.logs()
+    return "\n".join(f"--- node {node.id} ---\n{_tail(node.log_file)}" for node in cluster.nodes.values())
+
+
+def _tail(path: str) -> str:
     try:
-        return cluster.logs()
-    except ClusterError as error:
-        return f"The brokers' logs are not available: {error}"
+        with open(path, "rb") as file:
+            file.seek(max(0, os.fstat(file.fileno()).st_size - (1 << 16)))
+            lines = file.read(1 << 16).decode(errors="replace").splitlines()[-LOG_LINES:]
+    except OSError as error:
+        return str(error)
+    return "\n".join(line if line.isprintable() else ascii(line) for line in lines)
 
 
 # Whether each open cluster has started. The reference also keeps the garbage collector from closing a cluster's pipe.

@@ -13,9 +13,11 @@ import time
 from typing import Any
 
 # The command bounds each of its operations. These limits apply only if the process itself hangs.
-RESPONSE_TIMEOUT_S = 300
+RESPONSE_TIMEOUT_S = 120
 EXIT_TIMEOUT_S = 60
 MAX_OUTPUT_BYTES = 64 << 20
+# pytest omits the frames of this module, which would bury the cause.
+__tracebackhide__ = True
 
 
 class ClusterError(RuntimeError):
@@ -39,6 +41,10 @@ class Process:
         # The first line, and the responses that Ctrl-C or a test's timeout kept a caller from reading.
         self._unread = 1
         self._closed: str | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self._unread > 0
 
     def first_line(self) -> dict[str, Any]:
         return self._last_response()
@@ -96,8 +102,10 @@ class Process:
     def _describe_exit(self) -> str:
         status = self._wait()
         how = f"was killed by signal {-status} ({signal.strsignal(-status)})" if status < 0 else f"exited with status {status}"
-        stderr = os.pread(self._stderr.fileno(), 1 << 14, 0).decode(errors="replace")
-        return f"{self._name} {how}\n{stderr}".strip()
+        # A failed cleanup is reported on standard output, a usage error on standard error.
+        os.set_blocking(self._stdout.fileno(), False)
+        output = (self._stdout.read(1 << 14) or b"") + os.pread(self._stderr.fileno(), 1 << 14, 0)
+        return f"{self._name} {how}\n{output.decode(errors='replace')}".strip()
 
     def close(self) -> str | None:
         """Ends the process and waits for it. The first call returns the cause if the process did not exit cleanly."""

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from ._cluster import Cluster, logs_for_report, partition_counts, running_clusters
-from ._process import ClusterError
 
+__tracebackhide__ = True
 MARKER = "kafka(settings={key: value}, topics=[name] or {name: partitions}, secure=False)"
 
 
@@ -41,11 +41,7 @@ def _start(nodes: int, test: pytest.Item) -> Cluster:
         settings.update(marker.kwargs.get("settings") or {})
         topics.update(partition_counts(marker.kwargs.get("topics") or ()))
         secure = marker.kwargs.get("secure", secure)
-    try:
-        return Cluster(nodes, settings=settings, topics=topics, secure=secure)
-    except ClusterError as error:
-        # The frames of this package would bury the cause.
-        raise error.with_traceback(None) from None
+    return Cluster(nodes, settings=settings, topics=topics, secure=secure)
 
 
 @pytest.hookimpl(hookwrapper=True)
