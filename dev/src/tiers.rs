@@ -16,15 +16,17 @@ pub(crate) const SMOKE: &str = "test_smoke*.py";
 pub(crate) const CLIENTS: &str = "test_*.py";
 pub(crate) const RUNBOOKS: &str = "runbooks_*.py";
 pub(crate) const LONG_MIRRORING: &str = "mirroring_*.py";
+pub(crate) const PACKAGES: &str = "packages_*.py";
 pub(crate) const HELM_CHART: &str = "helm_chart.py";
 pub(crate) const MIXED_RELEASES: &str = "mixed_releases.py";
 
 /// The first pattern that matches a file of `compat-tests/` gives its tier.
-const PYTHON_FILES: [(&str, Tier); 6] = [
+const PYTHON_FILES: [(&str, Tier); 7] = [
     (SMOKE, Tier::Quick),
     (CLIENTS, Tier::Full),
     (RUNBOOKS, Tier::All),
     (LONG_MIRRORING, Tier::All),
+    (PACKAGES, Tier::All),
     (HELM_CHART, Tier::All),
     (MIXED_RELEASES, Tier::All),
 ];
@@ -53,6 +55,7 @@ pub const SLOW_RUST_TESTS: &[&str] = &[
     "storage::cleaner::tests::compacted_logs_say_the_same",
     "storage::cleaner::tests::the_power_goes_at_every_disk_call_of_two_passes",
     "storage::cleaner::tests::the_power_goes_at_every_disk_call_of_two_passes_after_a_checkpoint",
+    "the_backup_benchmark_restores_what_it_has_produced",
     "the_scale_benchmark_compares_two_binaries",
     "wire::hostile::hostile_lengths_in_every_place_of_every_message_cost_nothing",
     "sim::cluster::health::tests::a_check_that_never_reports_healthy_is_found",

@@ -24,6 +24,7 @@ pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tal
             phases.run("runbooks", || python::run(plan, &plan.binary(), tiers::RUNBOOKS, &["-n", "4"])),
         );
         checks.merge(phases.run("long mirroring tests", || long_mirroring_tests(plan)));
+        checks.merge(phases.run("test packages", || python::run(plan, &plan.binary(), tiers::PACKAGES, &[])));
         checks.merge(phases.run("Helm chart", || helm_chart(plan)));
         let counts = phases.run("instruction counts", instruction_counts::check);
         checks.merge(Tally::of([("instruction counts", counts)]));

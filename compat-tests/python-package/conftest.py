@@ -1,0 +1,30 @@
+"""What the tests need beyond a user's project."""
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item):
+    """Records the listening sockets of the test's brokers, so that packages_python.py can check that none is left."""
+    clusters = [item.funcargs[name] for name in ("kafka_broker", "kafka_cluster") if name in item.funcargs]
+    addresses = [address for cluster in clusters for node in cluster.nodes.values() for address in (node.address, node.schema_registry_url, node.http_url)]
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    listening = {int(row[1].split(":")[1], 16): row[9] for row in rows if row[3] == "0A"}
+    with open(os.environ["SOCKETS_FILE"], "a") as file:
+        file.write("".join(listening[int(address.rsplit(":", 1)[1])] + "\n" for address in addresses))
+
+
+@pytest.fixture
+def freeze():
+    """Stops the nodes without telling the cluster, so that `leader` keeps waiting for them."""
+    def stop_nodes(cluster):
+        pid = cluster._process._child.pid
+        nodes = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        assert len(nodes) == len(cluster.nodes)
+        for node in nodes:
+            os.kill(int(node), signal.SIGSTOP)
+
+    return stop_nodes
