@@ -1,0 +1,24 @@
+import java.util.Collections;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
+import ottla.Cluster;
+
+/** Starts clusters concurrently, prints a line, and exits at the end of its input. It closes them only if it reads a byte. */
+public class Hold {
+    public static void main(String[] args) throws Exception {
+        int clusters = Integer.parseInt(args[0]);
+        Callable<Cluster> start = Cluster.builder().nodes(Integer.parseInt(args[1]))::start;
+        var threads = Executors.newFixedThreadPool(clusters);
+        var started = threads.invokeAll(Collections.nCopies(clusters, start));
+        threads.shutdown();
+        for (var cluster : started) {
+            cluster.get();
+        }
+        System.out.println("ready");
+        if (System.in.read() >= 0) {
+            for (var cluster : started) {
+                cluster.get().close();
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+package app;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.fail;
+import static org.junit.platform.engine.discovery.DiscoverySelectors.selectClass;
+
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.RepeatedTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.platform.engine.TestExecutionResult;
+import org.junit.platform.testkit.engine.EngineTestKit;
+import ottla.Cluster;
+import ottla.OttlaExtension;
+import ottla.OttlaTest;
+
+/** Runs each static class as a suite of its own, and checks the outcome. */
+class ExtensionTest {
+    static List<Throwable> failures(Class<?> suite) {
+        return EngineTestKit.engine("junit-jupiter").enableImplicitConfigurationParameters(true).selectors(selectClass(suite))
+                .execute().allEvents().failed()
+                .map(event -> event.getRequiredPayload(TestExecutionResult.class).getThrowable().orElseThrow()).toList();
+    }
+
+    static void assertClosed(Set<Cluster> clusters, int count) {
+        assertThat(clusters).hasSize(count).allSatisfy(kafka -> assertThat(kafka.dataDir()).doesNotExist());
+    }
+
+    @OttlaTest(topics = "orders")
+    static class Fresh {
+        static final Set<Cluster> SEEN = ConcurrentHashMap.newKeySet();
+        final Cluster constructed;
+
+        Fresh(Cluster kafka) {
+            constructed = kafka;
+        }
+
+        @BeforeEach
+        @AfterEach
+        void around(Cluster kafka) {
+            assertThat(kafka).isSameAs(constructed);
+            assertThat(kafka.leader("orders")).isEqualTo(1);
+        }
+
+        @ParameterizedTest
+        @ValueSource(ints = {1, 2})
+        void parameterised(int invocation, Cluster kafka) {
+            assertThat(kafka).isSameAs(constructed);
+            SEEN.add(kafka);
+        }
+
+        @Nested
+        @OttlaTest(topics = "payments")
+        class Inner {
+            @Test
+            void hasBothTopics(Cluster kafka) {
+                assertThat(kafka.leader("payments")).isEqualTo(kafka.leader("orders"));
+                SEEN.add(kafka);
+            }
+        }
+    }
+
+    @Test
+    void eachTestHasItsOwnCluster() {
+        assertThat(failures(Fresh.class)).isEmpty();
+        assertClosed(Fresh.SEEN, 3);
+    }
+
+    @OttlaTest(shared = true, topics = "orders")
+    abstract static class SharedBase {}
+
+    static class Shared extends SharedBase {
+        static final Set<Cluster> SHARED = ConcurrentHashMap.newKeySet();
+        static final Set<Cluster> OWN = ConcurrentHashMap.newKeySet();
+
+        @BeforeAll
+        @AfterAll
+        static void around(Cluster kafka) {
+            assertThat(kafka.leader("orders")).isEqualTo(1);
+            SHARED.add(kafka);
+        }
+
+        @RepeatedTest(3)
+        void repeated(Cluster kafka) {
+            SHARED.add(kafka);
+        }
+
+        @RepeatedTest(3)
+        @OttlaTest(shared = true)
+        void sharedByItsRepetitions(Cluster kafka) {
+            OWN.add(kafka);
+        }
+
+        @Test
+        @OttlaTest
+        void fresh(Cluster kafka) {
+            OWN.add(kafka);
+        }
+
+        @Nested
+        class Inner {
+            @Test
+            void nested(Cluster kafka) {
+                SHARED.add(kafka);
+            }
+        }
+    }
+
+    @Test
+    void aClassSharesOneCluster() {
+        assertThat(failures(Shared.class)).isEmpty();
+        assertClosed(Shared.SHARED, 1);
+        assertClosed(Shared.OWN, 2);
+        assertThat(Shared.OWN).doesNotContainAnyElementsOf(Shared.SHARED);
+    }
+
+    @ExtendWith(OttlaExtension.class)
+    static class Failing {
+        static Cluster field;
+
+        @BeforeAll
+        static void start() {
+            field = Cluster.builder().topic("in-field").start();
+        }
+
+        @AfterAll
+        static void close() {
+            field.close();
+        }
+
+        @Test
+        @OttlaTest(topics = "in-parameter")
+        void fails(Cluster kafka) {
+            kafka.kill(1);
+            fail("expected");
+        }
+    }
+
+    @Test
+    void aFailureHasTheLogs() {
+        assertThat(failures(Failing.class)).singleElement().satisfies(failure -> {
+            assertThat(failure).hasMessage("expected");
+            assertThat(failure.getSuppressed()).satisfiesExactly(
+                    logs -> assertThat(logs).hasMessageContaining("in-parameter"),
+                    logs -> assertThat(logs).hasMessageContaining("in-field"));
+        });
+    }
+
+    @OttlaTest(topics = "orders")
+    static class TimingOut {
+        static final Set<Cluster> SEEN = ConcurrentHashMap.newKeySet();
+
+        @Test
+        @Timeout(1)
+        void callsUntilItIsInterrupted(Cluster kafka) {
+            SEEN.add(kafka);
+            while (true) {
+                kafka.leader("orders");
+            }
+        }
+    }
+
+    @Test
+    void aTimedOutTestHasTheLogsAndIsCleanedUp() {
+        assertThat(failures(TimingOut.class)).singleElement().satisfies(failure ->
+                assertThat(failure).hasMessageContaining("timed out").hasStackTraceContaining("Created topic orders"));
+        assertClosed(TimingOut.SEEN, 1);
+    }
+
+    @OttlaTest
+    static class NotShared {
+        @BeforeAll
+        static void before(Cluster kafka) {}
+
+        @Test
+        void neverRuns() {}
+    }
+
+    static class BadSetting {
+        @Test
+        @OttlaTest(settings = "num.partitions")
+        void neverRuns(Cluster kafka) {}
+    }
+
+    @Test
+    void misuseIsExplained() {
+        assertThat(failures(NotShared.class)).singleElement().asString().contains("@OttlaTest(shared = true)");
+        assertThat(failures(BadSetting.class)).singleElement().asString().contains("\"num.partitions\" is not KEY=VALUE");
+    }
+}

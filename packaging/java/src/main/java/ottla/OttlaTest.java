@@ -1,0 +1,41 @@
+package ottla;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Inherited;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+/**
+ * Gives each test that has a {@link Cluster} parameter a fresh cluster. The test's {@code @BeforeEach} and
+ * {@code @AfterEach} methods receive the same one, and a failure of the test includes the end of the brokers' logs.
+ *
+ * <p>On a method or a {@code @Nested} class, the annotation extends those of the enclosing classes, and its tests do
+ * not use their shared cluster.
+ */
+@Documented
+@Inherited
+@Retention(RetentionPolicy.RUNTIME)
+@Target({ElementType.TYPE, ElementType.METHOD})
+@ExtendWith(OttlaExtension.class)
+public @interface OttlaTest {
+    /** The number of nodes. The default is that of the enclosing annotation, or else 1. */
+    int nodes() default 0;
+
+    /** Broker settings, each as {@code KEY=VALUE}. */
+    String[] settings() default {};
+
+    /** Topics to create, each as {@code NAME} or {@code NAME:PARTITIONS}. */
+    String[] topics() default {};
+
+    /** Requires TLS and a SCRAM login, which {@link Cluster#clientSettings} then includes. */
+    boolean secure() default false;
+
+    /**
+     * Shares one cluster among all tests of the annotated class, or all invocations of the annotated method.
+     * {@code @BeforeAll} and {@code @AfterAll} methods can then receive it too.
+     */
+    boolean shared() default false;
+}
