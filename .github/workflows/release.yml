@@ -39,31 +39,63 @@ jobs:
           rustup toolchain install "$rust" --profile minimal --target "$ARCH-unknown-linux-musl"
           rustup default "$rust"
           sudo apt-get update
-          sudo apt-get install -y musl-tools kcat
+          sudo apt-get install -y musl-tools kcat maven python3-venv
       - run: cargo dev dist
       - name: Build the image from the same binary
         run: |
           mkdir target/image
-          strip -o target/image/ottla "target/$ARCH-unknown-linux-musl/dist/ottla"
+          cp "target/$ARCH-unknown-linux-musl/dist/ottla.stripped" target/image/ottla
           docker build -f docker/Dockerfile --build-context binary=target/image -t "ottla:$ARCH" .
           docker save "ottla:$ARCH" | gzip > "target/dist/ottla-${GITHUB_REF_NAME#v}-$ARCH-image.tar.gz"
           docker build -f docker/Dockerfile --target sources \
             --output "type=tar,dest=target/dist/ottla-${GITHUB_REF_NAME#v}-$ARCH-image-sources.tar" .
-      - name: Check the package and the image
+      - name: Check the packages and the image
         timeout-minutes: 5
         run: |
           sudo dpkg --install target/dist/*.deb
           ottla --version
+          python3 -m venv target/wheel-venv
+          target/wheel-venv/bin/pip install --no-index target/dist/*.whl
+          target/wheel-venv/bin/python -c 'import ottla; ottla.Cluster(topics=["orders"]).close()'
           docker run --detach --publish 127.0.0.1:9092:9092 "ottla:$ARCH"
           until kcat -b 127.0.0.1:9092 -L; do sleep 1; done
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
-          path: target/dist/ottla*
+          # The next job packs one jar for both architectures.
+          path: |
+            target/dist/ottla*
+            !target/dist/*.jar
+          if-no-files-found: error
+
+  jar:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist
+          merge-multiple: true
+      - name: Pack the binaries of both tarballs
+        run: |
+          name="ottla-${GITHUB_REF_NAME#v}"
+          for arch in x86_64 aarch64; do
+            tar -xzf "target/dist/$name-$arch-linux.tar.gz" -C target
+          done
+          sh packaging/java/pack.sh target/dist --notices "target/$name-x86_64-linux/THIRD-PARTY-NOTICES" \
+            "x86_64=target/$name-x86_64-linux/bin/ottla" "aarch64=target/$name-aarch64-linux/bin/ottla"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: jar
+          path: target/dist/*.jar
           if-no-files-found: error
 
   publish:
-    needs: [test, build]
+    needs: [test, build, jar]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

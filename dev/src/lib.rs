@@ -59,7 +59,7 @@ enum Command {
     CheckReadme(check_readme::Args),
     /// Runs actionlint, cargo-deny and cargo-semver-checks, and installs them if needed
     CheckRelease(release_checks::Args),
-    /// Builds a static Linux tarball and a Debian package in target/dist
+    /// Builds a static Linux tarball, a Debian package, a wheel and a jar in target/dist
     #[cfg(target_os = "linux")]
     Dist(tools::Args),
     /// Runs the quick tests; --full and --all add more
