@@ -436,7 +436,7 @@ mod tests {
             log: None,
         };
         let env = Env::os();
-        let members = prepare(&env, &args).unwrap();
+        prepare(&env, &args).unwrap();
         let secrets = [
             "admin.password",
             "admin.properties",
