@@ -7,12 +7,13 @@ use crate::api::controller_gate::{deadline_of, require_cluster, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
-use crate::controller::decide::mirrors;
+use crate::controller::decide::{Facts, mirrors};
 use crate::controller::{ApiError, BoundCommand, ControllerError};
 use crate::schema::messages::mirror::{AlterMirrorRequest, MirrorResponse};
+use crate::schema::metadata::MetadataRecord;
 use crate::schema::mirror::{MirrorChange, MirrorCommand, MirrorCommandResult, TopicAction};
 use crate::security::acl::{Operation, Resource};
-use crate::types::ErrorCode;
+use crate::types::{ErrorCode, Ms, Rng};
 
 /// Key 10040.
 pub(crate) struct AlterMirror;
@@ -46,6 +47,22 @@ pub(super) fn failed(error: &ApiError) -> MirrorResponse {
     MirrorResponse::error(error.code, error.message.as_deref().unwrap_or_default())
 }
 
+/// Runs `decide` on the active controller, and returns its result once its records are applied.
+pub(super) async fn decide<T: Send + 'static>(
+    cx: &RequestContext,
+    wait: Duration,
+    decide: impl FnOnce(&Facts<'_>, Ms, &mut Rng) -> Result<(Vec<MetadataRecord>, T), ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let (command, reply) = BoundCommand::with_rng(decide);
+    if let Err(error) = cx.broker.controller.submit_bound(command, deadline_of(cx, wait)).await {
+        if matches!(error, ControllerError::NotController(_)) {
+            cx.connection.meets_no_controller();
+        }
+        return Err(error.to_api_error());
+    }
+    reply.await.map_err(|_| ErrorCode::UnknownServerError.into())
+}
+
 async fn run(cx: &RequestContext, request: &AlterMirrorRequest) -> Result<MirrorCommandResult, ApiError> {
     let command = authorized_command(cx, request)?;
     if let MirrorChange::Create { source, .. } | MirrorChange::Update { source: Some(source), .. } =
@@ -55,18 +72,12 @@ async fn run(cx: &RequestContext, request: &AlterMirrorRequest) -> Result<Mirror
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
     let event = audit_event(&command);
-    let (command, reply) = BoundCommand::with_rng(move |facts, now, rng| {
+    let (result, has_changed) = decide(cx, request.timeout(), move |facts, now, rng| {
         let (records, result) = mirrors::alter(facts, &command, now, rng)?;
         let has_changed = !records.is_empty();
         Ok((records, (result, has_changed)))
-    });
-    if let Err(error) = cx.broker.controller.submit_bound(command, deadline_of(cx, request.timeout())).await {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        return Err(error.to_api_error());
-    }
-    let (result, has_changed) = reply.await.map_err(|_| ErrorCode::UnknownServerError)?;
+    })
+    .await?;
     match event.filter(|_| has_changed) {
         Some(event) if result.changed.is_empty() => cx.audit_changes([event]),
         Some(event) => cx.audit_changes(result.changed.iter().map(|name| format!("{event} {name}"))),

@@ -4,24 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::alter_mirror::failed;
+use super::alter_mirror::{decide, failed};
 use crate::api::controller_gate::{deadline_of, require_cluster, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::mutation_quota::{charge_restore, refund_restore};
 use crate::api::{Api, On, RequestContext, large_json};
-use crate::controller::decide::Facts;
+use crate::controller::ApiError;
 use crate::controller::decide::mirrors::restores;
-use crate::controller::{ApiError, BoundCommand, ControllerError};
 use crate::replica::{Partition, restore_logs};
 use crate::schema::messages::mirror::MirrorResponse;
 use crate::schema::messages::restore::{
     AlterRestoreRequest, LogPiece, RESTORE_LOGS_MAX, RestoreLogsRequest, RestoreLogsResponse, RestoredLog,
 };
-use crate::schema::metadata::MetadataRecord;
 use crate::schema::restore::{RestoreChange, RestoreCommand};
 use crate::security::acl::{Operation, Resource};
-use crate::types::{ErrorCode, Ms, Rng, TopicId};
+use crate::types::{ErrorCode, TopicId};
 
 /// The request holds its share of `queued.max.request.bytes` while it waits.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -122,21 +120,6 @@ fn authorize(
         }
     };
     Ok((verb, created))
-}
-
-async fn decide<T: Send + 'static>(
-    cx: &RequestContext,
-    wait: Duration,
-    decide: impl FnOnce(&Facts<'_>, Ms, &mut Rng) -> Result<(Vec<MetadataRecord>, T), ApiError> + Send + 'static,
-) -> Result<T, ApiError> {
-    let (command, reply) = BoundCommand::with_rng(decide);
-    if let Err(error) = cx.broker.controller.submit_bound(command, deadline_of(cx, wait)).await {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        return Err(error.to_api_error());
-    }
-    reply.await.map_err(|_| ErrorCode::UnknownServerError.into())
 }
 
 /// Key 10071.
