@@ -168,7 +168,7 @@ impl LedgerClient {
         let mut producer = self.begin(name, is_version_2).await?;
         loop {
             self.pause(if pause_ms_max > 1 { pause_ms_max + 200 } else { 1 }).await;
-            let mut input = None;
+            let (began, mut input) = (self.now(), None);
             if let Some(group) = group {
                 let slot = self.draw_slot([INPUT]);
                 input = self.poll(group, slot).await?.map(|commit| (group, slot, commit));
@@ -178,6 +178,10 @@ impl LedgerClient {
             let index = self.write_transaction(&mut producer, &slots, pause_ms_max).await?;
             let commits = !self.rng.chance(4);
             self.end_transaction(&mut producer, index, input, commits).await?;
+            // With a network and disks that have no delay, the simulated clock would never advance.
+            if self.now() == began {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
         }
     }
 
