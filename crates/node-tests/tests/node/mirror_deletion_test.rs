@@ -233,8 +233,7 @@ fn a_new_mirror_reports_a_topic_that_its_namesake_has_left() {
         let source_cluster_id = source.nodes[0].broker.cluster_id.to_string();
         let create = MirrorChange::Create { source: access(SOURCE), source_cluster_id, options: keeping() };
         mirrors::change(&target.admin, "dr", create, false).await.unwrap();
-        sleep(ROUNDS).await;
-        assert_eq!(Vec::from_iter(target.status().skipped_topics.keys()), ["a"]);
+        until("the topic is skipped", &|| target.status().skipped_topics.keys().eq(["a"])).await;
     });
 }
 
@@ -256,7 +255,7 @@ fn a_setting_on_a_copy_stays_until_it_is_deleted() {
             assert!(target.unset("a", "cleanup.policy").await.unwrap_err().contains("mirror 'dr'"));
             source.configure("a", "segment.ms", Some("700000")).await;
             source.configure("a", "compression.type", Some("lz4")).await;
-            sleep(ROUNDS).await;
+            until("the compression type is copied", &|| settings()[3] == "lz4").await;
             assert_eq!(settings(), ["900000", "5000000", "600000", "lz4"]);
             assert!(target.notes("a").await[0].contains("retention.bytes, retention.ms, segment.ms"));
             assert_eq!(target.verify(quick()).await.differences.len(), 0);
