@@ -70,6 +70,19 @@ fn groups_of_every_protocol_settle() {
 }
 
 #[test]
+fn the_backup_benchmark_restores_what_it_has_produced() {
+    let output = run(&["backup", "--runs", "1"], "29492");
+    let values =
+        |metric| output.lines().filter_map(move |line| line.strip_prefix(metric)?.split_whitespace().next());
+    assert_eq!(
+        Vec::from_iter(values("idle_point_objects").map(|it| it.parse::<f64>())),
+        [Ok(1.0), Ok(1.0)],
+        "{output}"
+    );
+    assert_eq!(values("checked_records").filter(|it| *it != "0").count(), 2, "{output}");
+}
+
+#[test]
 fn the_scale_benchmark_compares_two_binaries() {
     let output = run(&["scale", "--brokers", "4", "--baseline", &ottla_binary()], "29292");
     for metric in ["idle_cores", "first_write_ms", "failover_ms", "unasked_moves"] {
