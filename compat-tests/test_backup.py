@@ -1,6 +1,7 @@
 """`ottla backup` with real processes. Logs are compared through Fetch, so that no check depends on what the commands report."""
 import itertools
 import json
+import shutil
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -13,6 +14,7 @@ from rig.admin import committed, create_coordinator_topics, create_topics
 from rig.backup import Store, follow, running, section
 from rig.broker import Broker, free_port
 from rig.cli import run
+from rig.disk import Disk
 from rig.load import fill, records
 from rig.mirroring import AUTHORIZER, Site
 from rig.prometheus import MONITORING, get, promtool, samples
@@ -180,6 +182,52 @@ def test_records_that_were_deleted_before_the_backup_fail_it(site: Site, topic, 
     assert store.create(site, f"--topics {events}")["lost_offsets"] == 0
 
 
+def test_a_backup_goes_on_without_a_named_topic(site: Site, topic, store: Store) -> None:
+    kept, deleted = topic(), topic(suffix="-deleted")
+    site.run(f"backup create {store} --topics {kept},misspelled", status=1)
+    store.create(site, f"--topics {kept},{deleted}")
+    site.run(f"topics delete {deleted} --yes")
+    point = store.create(site, f"--topics {kept},{deleted} --keep 0s")
+    assert f"Topic {deleted} does not exist" in point["warnings"][0] and point["pruned"]["deleted_points"] == 1
+
+
+def test_a_cluster_that_was_rebuilt_with_the_same_id_adds_no_point(new_site: NewSite, store: Store) -> None:
+    site = new_site("rebuilt")
+    site.run("topics create orders payments")
+    site.commit("billing", "orders", 0)
+    store.create(site)
+    site.run("topics delete orders --yes")
+    site.run("topics create orders")
+    store.create(site)
+    site_id = site.json(f"backup list {store}")["points"][0]["cluster_id"]
+    node = site.nodes[0]
+    node.kill()
+    shutil.rmtree(node.data)
+    node.start([*node.command(), "--cluster-id", site_id])
+    site.run("topics create orders")
+    for selection in ("", "--exclude-topics other"):
+        assert "rebuilt with the same cluster id" in site.run(f"backup create {store} {selection}", status=1)
+
+
+@pytest.mark.disks
+def test_a_full_store_is_not_filled_further_and_is_pruned(site: Site, topic, tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    disk = Disk(tmp_path / "disk", 64)
+    request.addfinalizer(disk.end)
+    store, events = Store(disk.path), topic()
+    fill(site, events, LARGE)
+    store.create(site, f"--topics {events}")
+    site.run(f"topics delete-records {events} --before-offset {len(LARGE)} --yes")
+    store.create(site, f"--topics {events}")
+    fill(site, events, LARGE)
+    disk.fill(leave=12 << 20)
+    before = store.files()
+    assert "free space" in site.run(f"backup create {store} --topics {events}", status=1)
+    assert store.files() == before
+    assert "Deleted 1 point" in site.run(f"backup create {store} --topics {events} --keep 0s", status=1)
+    store.create(site, f"--topics {events}")
+    site.run(f"backup verify {store}")
+
+
 def test_a_running_backup_outlasts_an_outage_and_knows_its_last_point_after_a_restart(new_site: NewSite, store: Store) -> None:
     source, port = new_site("source"), free_port()
     source.run("topics create orders")
@@ -230,8 +278,9 @@ def test_a_group_with_members_keeps_its_offsets(site: Site, new_site: NewSite, t
     member = Consumer({"bootstrap.servers": target.bootstrap, "group.id": "busy", "log_level": 0})
     member.subscribe(["other"])
     until("the member has joined", lambda: member.poll(0.05) or member.assignment())
-    assert "busy" in target.run(f"backup restore {store} --yes", status=1)
+    assert "--reset-group" in target.run(f"backup restore {store} --yes", status=1)
     assert (committed(target, "busy", events), committed(target, "idle")) == ({}, {0: 2})
+    assert list(store.restore(target, f"--rename {events}=drill")["restored"]["unchanged_groups"]) == ["busy"]
     member.close()
     store.restore(target)
     assert committed(target, "busy", events) == {0: 2}
@@ -369,6 +418,8 @@ def test_the_rights_of_the_guide_suffice(new_broker: Callable[..., Broker], stor
     user.run(f"backup restore {store} --yes --rename orders=copy {LOGIN}", status=1)
     assert "copy" not in topic_names(admin)
     pending.abort_transaction(60)
+    admin.run("acls add --deny-principal User:backup --topic _schemas --operation All")
+    assert "has no schemas" in store.create(user, LOGIN)["warnings"][0]
 
 
 @pytest.mark.long

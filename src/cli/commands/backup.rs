@@ -14,6 +14,7 @@ use super::output::{Confirmation, Output};
 use super::{CommonArgs, Context, values};
 use crate::admin::record::time::{parse_time, unit_warning};
 use crate::admin::{AdminError, text};
+use crate::backup::prune::PruneOptions;
 use crate::backup::{BackupError, BackupStore, Progress};
 use crate::cli::{Environment, read_properties};
 use crate::config::broker;
@@ -66,6 +67,9 @@ enum BackupCommand {
         /// Keep the points of this long a time, such as 30d; the last point always stays
         #[arg(long, value_name = "DURATION", value_parser = age)]
         keep: Ms,
+        /// Also delete the last points of earlier or other --topics selections, if they are older than that
+        #[arg(long)]
+        drop_old_selections: bool,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -189,8 +193,13 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &BackupArg
         BackupCommand::Verify { store, at } => {
             Box::pin(inspect::verify(cx, &store.open(cx, false)?, time(cx, at.as_deref())?)).await
         }
-        BackupCommand::Prune { store, keep, confirmation } => {
-            Box::pin(inspect::prune(cx, &store.open(cx, false)?, *keep, *confirmation)).await
+        BackupCommand::Prune { store, keep, drop_old_selections, confirmation } => {
+            let options = PruneOptions {
+                keep_ms: *keep,
+                drops_old_selections: *drop_old_selections,
+                is_dry_run: confirmation.dry_run,
+            };
+            Box::pin(inspect::prune(cx, &store.open(cx, false)?, options, *confirmation)).await
         }
         BackupCommand::Restore(args) => Box::pin(restore::run(cx, args)).await,
     })

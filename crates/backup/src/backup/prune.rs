@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::format::{Directory, ObjectId, POINTS_DIRECTORY, PointId, RunId};
 use super::marks::{self, Needs, ObjectSet};
 use super::select::select_among;
+use super::store::UNFINISHED_SUFFIX;
 use super::{BackupError, BackupStore, Progress};
 use crate::env::net::BoxFuture;
 use crate::tiered::RequestError;
@@ -23,13 +24,13 @@ const DELETIONS_IN_FLIGHT: usize = 16;
 const FAILURES_IN_A_ROW_MAX: usize = 16;
 const ERRORS_MAX: usize = 20;
 const LISTINGS_MAX: usize = 5;
-/// The suffix of a file that a store in a directory has not finished writing.
-const UNFINISHED_SUFFIX: &str = ".partial";
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct PruneOptions {
     /// The points of at most this age stay.
     pub keep_ms: Ms,
+    /// Only the newest point stays beyond that age, and not the last one of each series.
+    pub drops_old_selections: bool,
     pub is_dry_run: bool,
 }
 
@@ -40,12 +41,16 @@ pub struct PruneReport {
     pub is_dry_run: bool,
     /// The complete points that are left.
     pub kept_points: usize,
+    /// The topics whose only points are too old, and belong to another series than the newest point. They stay unless those are dropped.
+    pub old_selection_topics: Vec<String>,
     pub deleted_points: usize,
     pub deleted_checkpoints: usize,
     /// Data objects, index pages and unfinished files.
     pub deleted_objects: u64,
     /// With the manifests.
     pub deleted_bytes: u64,
+    /// The objects that no point needs, and that stay because their run may still be writing.
+    pub pending_objects: u64,
     /// The objects that are left because their deletion failed. The backup is intact, and a later prune tries again.
     pub failed_deletions: u64,
     /// The errors of the first failed deletions.
@@ -66,7 +71,15 @@ async fn run(
     progress: &Progress,
 ) -> Result<PruneReport, BackupError> {
     let (now, points) = (store.env().clock.now(), store.existing_points().await?);
-    let latest = Vec::from_iter(select_among(store, &points, None).await?.manifests.iter().map(|it| it.id));
+    let selection = select_among(store, &points, None).await?;
+    let mut latest = Vec::from_iter(selection.manifests.iter().map(|it| it.id));
+    let is_old = |id: PointId| id != latest[0] && now.saturating_sub(id.time) > options.keep_ms;
+    let old_selection_topics =
+        selection.topics().filter(|it| is_old(it.0.id)).map(|it| it.1.name.clone()).collect();
+    drop(selection);
+    if options.drops_old_selections {
+        latest.truncate(1);
+    }
     let expired = expired(&points, &latest, now, options.keep_ms);
 
     // An unreadable point stops the command before it deletes the older points, which may be the only usable ones.
@@ -74,7 +87,8 @@ async fn run(
     let kept = marks.add_listed(store, &expired, progress).await?;
     let released = released(store, &expired, &points, progress).await?;
 
-    let report = PruneReport { is_dry_run: options.is_dry_run, ..PruneReport::default() };
+    let report =
+        PruneReport { is_dry_run: options.is_dry_run, old_selection_topics, ..PruneReport::default() };
     let mut deleter = Deleter { store, progress, report };
     progress.begin("Deleting manifests", expired.len() as u64);
     for is_partial in [false, true] {
@@ -88,9 +102,10 @@ async fn run(
     deleter.report.kept_points = kept.iter().filter(|it| !it.is_partial).count();
 
     progress.begin("Listing objects", 0);
-    let (count, garbage) = garbage(store, &marks.objects, &released, now).await?;
+    let Garbage { keys, count, pending } = garbage(store, &marks.objects, &released, now).await?;
     progress.begin("Deleting objects", count);
-    deleter.report.deleted_objects = deleter.delete(garbage).await?;
+    deleter.report.pending_objects = pending;
+    deleter.report.deleted_objects = deleter.delete(keys).await?;
     Ok(deleter.report)
 }
 
@@ -227,13 +242,20 @@ fn if_readable<T>(result: Result<T, BackupError>) -> Result<Option<T>, BackupErr
 
 type Keys = Box<dyn Iterator<Item = String> + Send>;
 
-/// The number and the keys of the unmarked objects that are `released`, or that belong to an abandoned run. Foreign keys stay.
+struct Garbage {
+    keys: Keys,
+    count: u64,
+    /// The number of unmarked objects that stay.
+    pending: u64,
+}
+
+/// The unmarked objects that are `released`, or that belong to an abandoned run. Foreign keys stay.
 async fn garbage(
     store: &BackupStore,
     marked: &ObjectSet,
     released: &ObjectSet,
     now: Ms,
-) -> Result<(u64, Keys), BackupError> {
+) -> Result<Garbage, BackupError> {
     let (mut active, mut unfinished) = (BTreeSet::new(), BTreeMap::new());
     let mut note = |key: &str, run: RunId, modified: Ms| {
         // The store's clock may be wrong, so the start of the run counts too.
@@ -263,17 +285,20 @@ async fn garbage(
         }
     };
     store.list(POINTS_DIRECTORY, visit).await?;
-    unfinished.retain(|_, run| !active.contains(run));
+    let mut pending = unfinished.extract_if(.., |_, run| active.contains(run)).count() as u64;
     let mut count = unfinished.len() as u64;
     for (_, objects) in &mut unmarked {
-        let ids = std::mem::take(objects).into_ids();
-        for id in ids.filter(|id| released.contains(*id) || !active.contains(&id.run)) {
-            count += u64::from(objects.insert(id));
+        for id in std::mem::take(objects).into_ids() {
+            if released.contains(id) || !active.contains(&id.run) {
+                count += u64::from(objects.insert(id));
+            } else {
+                pending += 1;
+            }
         }
     }
     let keys =
         unmarked.into_iter().flat_map(|(directory, set)| set.into_ids().map(move |id| id.key(directory)));
-    Ok((count, Box::new(keys.chain(unfinished.into_keys()))))
+    Ok(Garbage { keys: Box::new(keys.chain(unfinished.into_keys())), count, pending })
 }
 
 struct Deleter<'a> {

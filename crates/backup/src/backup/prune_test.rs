@@ -10,7 +10,8 @@ use crate::backup::verify::{VerifyOptions, verify};
 use crate::types::Threshold;
 
 async fn try_prune(world: &World, keep_ms: Ms, is_dry_run: bool) -> Result<PruneReport, BackupError> {
-    prune(&world.store, PruneOptions { keep_ms, is_dry_run }, &Progress::default()).await
+    prune(&world.store, PruneOptions { keep_ms, is_dry_run, ..PruneOptions::default() }, &Progress::default())
+        .await
 }
 
 async fn keep(world: &World, keep_ms: Ms) -> PruneReport {
@@ -131,7 +132,7 @@ async fn an_unreadable_expired_point_is_deleted_and_its_objects_follow_after_a_w
     let unfinished = format!("{}.partial", world.keys("data")[0]);
     world.set_object(&unfinished, Some(vec![1]));
     let report = keep(&world, 0).await;
-    assert_eq!((report.deleted_points, report.deleted_objects), (1, 0));
+    assert_eq!((report.deleted_points, report.deleted_objects, report.pending_objects), (1, 0, 4));
     world.clock.jump(7 * DAY_MS);
     assert_eq!(keep(&world, 0).await.deleted_objects, 4);
     assert_eq!(world.keys("data/f"), ["data/foreign"]);
@@ -165,8 +166,12 @@ async fn the_last_point_of_a_series_stays_while_it_decides_a_topic() {
     let deletion = Series::of("d").add(&world, &[]).await.id;
     let newest = Series::of("a|b").add(&world, &["ab"]).await.id;
     world.clock.jump(DAY_MS);
-    keep(&world, 0).await;
+    assert_eq!(keep(&world, 0).await.old_selection_topics, ["c"]);
     assert_eq!(world.store.points().await.unwrap(), [partly_covered, deletion, newest]);
+
+    let options = PruneOptions { drops_old_selections: true, ..PruneOptions::default() };
+    prune(&world.store, options, &Progress::default()).await.unwrap();
+    assert_eq!(world.keys(""), needed_keys(&world, &[world.store.manifest(newest).await.unwrap()]).await);
 }
 
 #[tokio::test(start_paused = true)]

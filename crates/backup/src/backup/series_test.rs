@@ -165,6 +165,7 @@ impl Series {
             id: PointId { time: world.env.clock.now(), series: series_of(&self.selection), run, is_partial },
             began: run.began,
             cluster_id: "cluster".to_owned(),
+            offsets_topic_id: None,
             selection: self.selection.clone(),
             pages: index.pages(&topics).await.unwrap(),
             topics,

@@ -27,6 +27,8 @@ const BUCKET_LIST_PAGE: usize = 1000;
 const DIRECTORY_LIST_PAGE: usize = 10_000;
 /// Downloading this many unwanted bytes is cheaper than another request.
 const GAP_BYTES_MAX: u64 = 256 << 10;
+/// The suffix of a file that a store in a directory has not finished writing.
+pub(super) const UNFINISHED_SUFFIX: &str = ".partial";
 
 /// The backup at a URL. Cheap to clone.
 #[derive(Clone)]
@@ -258,10 +260,13 @@ impl BackupStore {
 
     /// A key has one writer and one content, so a repeated request is harmless.
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BackupError> {
-        let key = self.full_key(key);
-        match self.request("PUT", &key, || self.objects().put(&key, bytes.clone())).await {
+        let full = self.full_key(key);
+        match self.request("PUT", &full, || self.objects().put(&full, bytes.clone())).await {
             Err(error) if self.client.is_directory() => {
-                Err(self.confirm_root().await.err().unwrap_or(error).into())
+                self.confirm_root().await?;
+                // The file would take all the space that an operator frees. A prune deletes it if this fails.
+                let _ = self.delete(&format!("{key}{UNFINISHED_SUFFIX}")).await;
+                Err(error.into())
             }
             result => Ok(result?),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ottla_backup::backup::create::{Backup, CreateOptions};
+use ottla_backup::backup::format::Manifest;
 use ottla_backup::backup::restore::{self, RestoreOptions, RestoreReport, TopicStatus};
 use ottla_backup::backup::{BackupStore, Progress};
 
@@ -151,9 +152,9 @@ impl Vault {
         Vault { store, backup }
     }
 
-    async fn add_point(&mut self) {
+    async fn add_point(&mut self) -> Arc<Manifest> {
         sleep(Duration::from_secs(1)).await;
-        self.backup.add_point(&Progress::default()).await.unwrap();
+        self.backup.add_point(&Progress::default()).await.unwrap()
     }
 
     async fn restore(
@@ -211,7 +212,7 @@ fn a_restore_keeps_offsets_and_settings_and_never_overwrites() {
                 .unwrap();
         }
         let mut vault = Vault::new(net, source);
-        vault.add_point().await;
+        let first = vault.add_point().await.id;
         let options = RestoreOptions { replication_factor: Some(3), ..RestoreOptions::default() };
         let (statuses, report) = vault.restore(target, options.clone()).await.unwrap();
         assert_eq!(
@@ -235,22 +236,35 @@ fn a_restore_keeps_offsets_and_settings_and_never_overwrites() {
         );
 
         commit(target, "a", 25).await;
-        let (statuses, report) = vault.restore(target, options).await.unwrap();
+        let (statuses, report) = vault.restore(target, options.clone()).await.unwrap();
         assert_eq!(
             (statuses, report.bytes, committed(target, "a").await),
             (vec![TopicStatus::Restored; 3], 0, Some(25))
         );
+        assert!(report.unchanged_groups["g"].contains("offset 25 of a-0, where the point has 17"));
+        let reset =
+            |group: &str| RestoreOptions { reset_groups: [group.to_owned()].into(), ..options.clone() };
+        assert!(vault.restore(target, reset("h")).await.unwrap_err().contains("Group h has no offsets"));
+        // The same command has to select the same point, although the backup has gone on.
+        vault.add_point().await;
+        let error = vault.restore(target, options.clone()).await.unwrap_err();
+        assert!(error.contains(&format!("a (restored with --at {first})")), "{error}");
+        vault.restore(target, reset("g")).await.unwrap();
+        assert_eq!(committed(target, "a").await, Some(17));
 
         assert!(vault.restore(source, only("a")).await.unwrap_err().contains("--rename"));
         let renames = props(&[("a", "b")]);
         vault.restore(source, RestoreOptions { renames, ..only("a") }).await.unwrap();
         assert_eq!((offsets(source, "b").await, committed(source, "b").await), ([13, 30], Some(17)));
+        let renames = props(&[("a", "c")]);
+        vault.restore(source, RestoreOptions { renames, skips_groups: true, ..only("a") }).await.unwrap();
+        assert_eq!(committed(source, "c").await, None);
 
         topics::delete(&source.admin, "unused").await.unwrap();
-        let first = vault.store.points().await.unwrap()[0];
+        let last = vault.store.points().await.unwrap()[1];
         vault.add_point().await;
         let error = vault.restore(source, only("unused")).await.unwrap_err();
-        assert!(error.contains(&format!("--at {first}")), "{error}");
+        assert!(error.contains(&format!("--at {last}")), "{error}");
     });
 }
 
@@ -300,5 +314,60 @@ fn a_point_that_retention_would_delete_at_once_needs_another_retention() {
             (offsets(target, "a").await, target.setting("a", "retention.ms")),
             ([0, 5], "-1".to_owned())
         );
+    });
+}
+
+#[test]
+fn one_expired_topic_does_not_stop_the_restore_of_a_cluster() {
+    with_clusters(1, async |net, source, target| {
+        source.create("short", &[("retention.ms", "10000")]).await;
+        ["a", "short"].into_iter().for_each(|topic| source.write(topic, 0, 5));
+        let mut vault = Vault::new(net, source);
+        vault.add_point().await;
+        sleep(Duration::from_secs(11)).await;
+        let warnings = async |options| {
+            restore::plan(&vault.store, &target.admin, options).await.unwrap().warnings.join("\n")
+        };
+        assert!(warnings(RestoreOptions::default()).await.ends_with("run this command: short (10 s)."));
+        let (statuses, _) = vault.restore(target, RestoreOptions::default()).await.unwrap();
+        assert_eq!((statuses.len(), target.setting("short", "retention.ms")), (2, "10000".to_owned()));
+        let again = RestoreOptions { configs: props(&[("retention.ms", "-1")]), ..RestoreOptions::default() };
+        assert!(warnings(again).await.ends_with("Set retention.ms=-1 with `ottla configs set` on: short."));
+    });
+}
+
+#[test]
+fn a_drill_on_a_standby_leaves_its_groups_at_the_source() {
+    with_clusters(1, async |net, source, target| {
+        source.write("a", 0, 5);
+        commit(source, "a", 3).await;
+        let mut vault = Vault::new(net, source);
+        vault.add_point().await;
+        target.mirror(source, MirrorOptions::default()).await;
+        until("the group is copied", &|| !target.status().groups.is_empty()).await;
+        let drill = RestoreOptions { renames: props(&[("a", "drill")]), ..only("a") };
+        let (_, report) = vault.restore(target, drill.clone()).await.unwrap();
+        assert_eq!((report.topics.len(), committed(target, "drill").await), (1, None));
+        vault
+            .restore(target, RestoreOptions { reset_groups: ["g".to_owned()].into(), ..drill })
+            .await
+            .unwrap();
+        assert_eq!(committed(target, "drill").await, Some(3));
+    });
+}
+
+#[test]
+fn a_point_records_what_a_new_topic_has_lost_already() {
+    with_clusters(1, async |net, source, _| {
+        let mut vault = Vault::new(net, source);
+        vault.add_point().await;
+        source.create("new", &[("retention.ms", "600000")]).await;
+        source.write("new", 0, 5);
+        topics::delete_records(&source.admin, &BTreeMap::from([(("new".to_owned(), 0), 3)])).await.unwrap();
+        let point = vault.add_point().await;
+        assert_eq!(Vec::from_iter(point.gaps.iter().map(|it| (&*it.topic, it.from..it.to))), [("new", 0..3)]);
+        assert!(point.warnings[0].contains("such as new-0"), "{:?}", point.warnings);
+        let next = vault.add_point().await;
+        assert!(next.gaps.is_empty() && next.warnings.is_empty(), "{next:?}");
     });
 }

@@ -40,7 +40,7 @@ pub(super) struct CreateArgs {
     /// Copy all records again, so that the point needs no object of earlier ones
     #[arg(long)]
     full: bool,
-    /// After a point, and at most once an hour, delete the points that are older than this, such as 30d
+    /// After a point or a failure of the store, and at most once an hour, delete the points that are older than this, such as 30d
     #[arg(long, value_name = "DURATION", value_parser = age)]
     keep: Option<Ms>,
     /// Serve Prometheus metrics at /metrics, without TLS or a login
@@ -137,6 +137,11 @@ pub(super) async fn run(cx: &Context<'_>, args: &CreateArgs) -> Result<(), Admin
     }
 }
 
+/// A store that fails may be full, and then only a prune lets the next point succeed.
+fn is_prune_due<T>(added: &Result<T, BackupError>) -> bool {
+    matches!(added, Ok(_) | Err(BackupError::Store(_)))
+}
+
 async fn once(
     cx: &Context<'_>,
     store: Arc<BackupStore>,
@@ -145,17 +150,22 @@ async fn once(
 ) -> Result<(), AdminError> {
     let (mut backup, progress) =
         (Backup::new(Arc::clone(&store), Arc::new(cx.connect().await?), options), Progress::default());
-    let point = watched(cx.out, &progress, backup.add_point(&progress)).await?;
-    let mut created = Created::new(&point);
-    let pruned = match keep {
+    let added = watched(cx.out, &progress, async { Ok(backup.add_point(&progress).await) }).await?;
+    let pruned = match keep.filter(|_| is_prune_due(&added)) {
         Some(keep_ms) => {
-            let (options, progress) = (PruneOptions { keep_ms, is_dry_run: false }, Progress::default());
+            let (options, progress) =
+                (PruneOptions { keep_ms, ..PruneOptions::default() }, Progress::default());
             watched(cx.out, &progress, prune(&store, options, &progress)).await.map(Some)
         }
         None => Ok(None),
     };
+    let point = added.map_err(failure).inspect_err(|_| {
+        pruned.iter().flatten().for_each(|it| cx.out.note(&inspect::pruned(it)));
+    })?;
+    let mut created = Created::new(&point);
     created.pruned = pruned.as_ref().ok().and_then(Option::as_ref);
     point.warnings.iter().for_each(|it| cx.out.warn_once(it));
+    created.pruned.inspect(|it| inspect::warn_of_old_selections(cx.out, it, false));
     cx.out.result(&created, |out| {
         out.line(&created.summary());
         created.pruned.inspect(|it| out.line(&inspect::pruned(it)));
@@ -186,12 +196,12 @@ async fn repeatedly(
         metrics::serve(cx.env, address, Arc::clone(&metrics)).await?;
     }
     tracing::info!("Backing up to {} every {}", escaped(store.url()), duration(interval));
-    let added = Notify::new();
+    let prune_due = Notify::new();
     tokio::select! {
         biased;
         () = stop => tracing::info!("Stopping the backup"),
-        error = add_points(cx, store, options, &metrics, &added) => return Err(error),
-        () = prune_hourly(store, args.keep, &metrics, &added) => {}
+        error = add_points(cx, store, options, &metrics, &prune_due) => return Err(error),
+        () = prune_hourly(store, args.keep, &metrics, &prune_due) => {}
         () = logging::flush_periodically() => {}
     }
     Ok(())
@@ -203,7 +213,7 @@ async fn add_points(
     store: &Arc<BackupStore>,
     mut options: CreateOptions,
     metrics: &Metrics,
-    added: &Notify,
+    prune_due: &Notify,
 ) -> AdminError {
     let (mut backup, mut warnings, mut is_first) = (None, Vec::new(), true);
     loop {
@@ -220,7 +230,12 @@ async fn add_points(
                     options.clone(),
                 )),
             };
-            backup.add_point(&metrics.progress).await.map_err(failure)
+            let result = backup.add_point(&metrics.progress).await;
+            // A prune fails for a URL without a backup.
+            if is_prune_due(&result) && (result.is_ok() || metrics.counts.lock().last_point != Some(0)) {
+                prune_due.notify_one();
+            }
+            result.map_err(failure)
         };
         let next = match attempt.await {
             Ok(point) => {
@@ -229,7 +244,6 @@ async fn add_points(
                 let new = point.warnings.iter().filter(|it| !warnings.contains(*it));
                 new.for_each(|it| tracing::warn!("{}", escaped(it)));
                 warnings.clone_from(&point.warnings);
-                added.notify_one();
                 began + metrics.interval
             }
             Err(error @ AdminError::Usage(_)) if is_first => return error,
@@ -280,11 +294,12 @@ fn record(cx: &Context<'_>, point: &Manifest, elapsed: Duration, metrics: &Metri
 }
 
 /// Runs beside the points, so that a long prune does not delay them. It never returns.
-async fn prune_hourly(store: &BackupStore, keep: Option<Ms>, metrics: &Metrics, added: &Notify) {
+async fn prune_hourly(store: &BackupStore, keep: Option<Ms>, metrics: &Metrics, prune_due: &Notify) {
     loop {
-        added.notified().await;
+        prune_due.notified().await;
         let Some(keep_ms) = keep else { continue };
-        let report = prune(store, PruneOptions { keep_ms, is_dry_run: false }, &Progress::default()).await;
+        let report =
+            prune(store, PruneOptions { keep_ms, ..PruneOptions::default() }, &Progress::default()).await;
         let report = report.map_err(failure).inspect(|it| tracing::info!("{}", inspect::pruned(it)));
         if let Err(error) = report.and_then(|it| inspect::check_deletions(&it)) {
             metrics.counts.lock().prune_failures += 1;

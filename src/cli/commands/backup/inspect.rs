@@ -36,7 +36,7 @@ pub(super) async fn list(cx: &Context<'_>, store: &BackupStore, limit: usize) ->
     let PointList { url, omitted, first_time, points } =
         list::list(store, Some(limit).filter(|it| *it > 0)).await.map_err(failure)?;
     if let Some(last) = points.last().filter(|it| it.id.is_partial) {
-        cx.out.note(&format!("A copy is unfinished. It saved its progress at {}", last.time));
+        cx.out.note(&format!("A copy that began at {} is unfinished", last.time));
     }
     let points = points.iter().filter(|it| !it.id.is_partial).map(
         |ListedPoint { id, time, object, summary, error }| Point {
@@ -130,28 +130,55 @@ fn print_verified(out: &Output, report: &VerifyReport) {
 pub(super) async fn prune(
     cx: &Context<'_>,
     store: &BackupStore,
-    keep_ms: Ms,
+    options: PruneOptions,
     confirmation: Confirmation,
 ) -> Result<(), AdminError> {
-    let question =
-        format!("Delete the points of {} that are older than {}?", store.url(), text::duration(keep_ms));
+    let others = if options.drops_old_selections {
+        ", also the last ones of other selections, whose topics --dry-run names"
+    } else {
+        ""
+    };
+    let age = text::duration(options.keep_ms);
+    let question = format!("Delete the points of {} that are older than {age}{others}?", store.url());
     cx.out.confirm(confirmation, &question)?;
-    let (options, progress) =
-        (PruneOptions { keep_ms, is_dry_run: confirmation.dry_run }, Progress::default());
+    let progress = Progress::default();
     let report = watched(cx.out, &progress, prune::prune(store, options, &progress)).await?;
+    warn_of_old_selections(cx.out, &report, options.drops_old_selections);
     cx.out.result(&report, |out| out.line(&pruned(&report)));
     check_deletions(&report)
 }
 
+pub(super) fn warn_of_old_selections(out: &Output, report: &PruneReport, are_dropped: bool) {
+    if report.old_selection_topics.is_empty() {
+        return;
+    }
+    let topics = report.old_selection_topics.join(", ");
+    out.warn_once(&if are_dropped {
+        format!("This leaves no recent point for these topics of other selections: {topics}")
+    } else {
+        format!(
+            "Points that are older than --keep stay, because no newer selection has these topics: {topics}. If they need no backup, prune \
+             with --drop-old-selections"
+        )
+    });
+}
+
 pub(super) fn pruned(report: &PruneReport) -> String {
     let [delete, keep] = if report.is_dry_run { ["Would delete", "keep"] } else { ["Deleted", "kept"] };
-    format!(
+    let mut text = format!(
         "{delete} {} and {} with {}, and {keep} {}",
         counted(report.deleted_points, "point"),
         objects(report.deleted_objects),
         size(report.deleted_bytes),
         counted(report.kept_points, "point")
-    )
+    );
+    if report.pending_objects > 0 {
+        let count = objects(report.pending_objects);
+        text += &format!(
+            ". A running or interrupted command has left {count} without a point, which a prune deletes after 7 days"
+        );
+    }
+    text
 }
 
 pub(super) fn check_deletions(report: &PruneReport) -> Result<(), AdminError> {

@@ -36,6 +36,12 @@ pub(super) struct RestoreArgs {
     /// For every restored topic [default: the higher of the backup's and the cluster's default, up to the number of brokers]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
+    /// Restore no group offsets
+    #[arg(long, conflicts_with = "reset_group")]
+    no_groups: bool,
+    /// Set this group's offsets even if it has committed others on the restored topics; may be repeated
+    #[arg(long, value_name = "GROUP")]
+    reset_group: Vec<String>,
     /// Also restore all ACLs of the point, including rights that were revoked after the point
     #[arg(long)]
     acls: bool,
@@ -94,6 +100,8 @@ pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), Admi
         renames: renames(&args.rename)?,
         configs: values::settings(cx.out, &args.config)?.into_iter().collect_btree(),
         replication_factor: args.replication_factor,
+        skips_groups: args.no_groups,
+        reset_groups: args.reset_group.iter().cloned().collect(),
         acls: args.acls,
         schemas: !args.no_schemas,
         throttle: args.throttle.filter(|it| *it > 0),
@@ -119,6 +127,9 @@ pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), Admi
     for (group, why) in &report.skipped_groups {
         cx.out.set_failed();
         cx.out.note(&format!("ottla: The offsets of group {group} are not restored: {why}"));
+    }
+    for (group, why) in &report.unchanged_groups {
+        cx.out.warn_once(&format!("Group {group} keeps its offsets: {why}"));
     }
     fields.restored = Some(&report);
     cx.out.result(&fields, |out| {

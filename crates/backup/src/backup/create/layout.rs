@@ -93,6 +93,11 @@ impl Layout {
         failure.map_or_else(|| agreed.ok_or_else(is_empty), Err)
     }
 
+    /// The id of `__consumer_offsets`, if it exists and the user may describe it.
+    pub(super) fn offsets_topic_id(&self) -> Option<TopicId> {
+        self.coordinators.get(CONSUMER_OFFSETS)?.id
+    }
+
     async fn read_at(
         client: &AdminClient,
         broker: NodeId,

@@ -7,9 +7,11 @@ mod cut;
 mod fetch;
 mod groups;
 mod layout;
+mod owner;
 mod pacing;
 mod parent;
 mod pass;
+mod patience;
 mod pending_commits;
 mod requests;
 mod run;
@@ -25,7 +27,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use self::parent::{CheckedPages, Parent};
-use self::run::{Run, Written};
+use self::run::Run;
 use self::selection::TopicSelection;
 use crate::admin::AdminClient;
 use crate::backup::format::Manifest;
@@ -92,7 +94,7 @@ impl Backup {
 
     async fn run_until_written(&mut self, progress: &Progress) -> Result<Arc<Manifest>, BackupError> {
         let (selection, mut runs) = (TopicSelection::new(&self.options.selection)?, 1);
-        let Written { manifest, missing_topic } = loop {
+        let manifest = loop {
             match self.run(&selection, progress).await {
                 Err(error @ (BackupError::Missing { .. } | BackupError::Corrupt { .. }))
                     if runs < RUNS_MAX =>
@@ -105,16 +107,14 @@ impl Backup {
             }
         };
         self.options.full = false;
-        let Some(why) = missing_topic else { return Ok(Arc::new(manifest)) };
-        let losses = manifest.gaps.iter().filter(|it| it.is_loss).count();
-        let losses = if losses > 0 { ", and has gaps that `ottla backup list` shows" } else { "" };
-        Err(BackupError::Rejected(format!(
-            "{why}. The point of {} was written without it{losses}",
-            manifest.id
-        )))
+        Ok(Arc::new(manifest))
     }
 
-    async fn run(&mut self, selection: &TopicSelection, progress: &Progress) -> Result<Written, BackupError> {
+    async fn run(
+        &mut self,
+        selection: &TopicSelection,
+        progress: &Progress,
+    ) -> Result<Manifest, BackupError> {
         progress.begin("Reading the last point", 0);
         let series = series_of(&selection.filter);
         let parent = Parent::find(&self.store, series, self.options.full, &mut self.checked_pages).await?;

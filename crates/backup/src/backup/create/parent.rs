@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::owner::Owner;
 use super::selection::TopicSelection;
 use crate::backup::format::{Manifest, ObjectRef, PageRef, PointId};
 use crate::backup::{BackupError, BackupStore};
@@ -25,7 +26,7 @@ pub(super) struct Parent {
     /// If this is false, the manifest only says where the last point ended.
     pub(super) has_usable_index: bool,
     /// The cluster that the backup belongs to.
-    pub(super) cluster_id: Option<String>,
+    pub(super) owner: Option<Owner>,
     /// The time of the newest manifest of the series, readable or not.
     pub(super) last_time: Option<Ms>,
     pub(super) warnings: Vec<String>,
@@ -80,9 +81,9 @@ impl Parent {
                 .warnings
                 .push(format!("The previous point cannot be continued: {fault}. This point {remedy}."));
         }
-        parent.cluster_id = match &parent.manifest {
-            Some(manifest) => Some(manifest.cluster_id.clone()),
-            None => newest_readable(store, others).await?.map(|it| it.cluster_id),
+        parent.owner = match &parent.manifest {
+            Some(manifest) => Some(Owner::of(manifest)),
+            None => newest_readable(store, others).await?.as_ref().map(Owner::of),
         };
         Ok(parent)
     }

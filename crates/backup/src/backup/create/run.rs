@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::CreateOptions;
 use super::cut::Cut;
+use super::owner::Owner;
 use super::pacing::Pacing;
 use super::parent::{self, Anchor, Parent};
 use super::pass::{CopyState, Pass};
+use super::patience::Patience;
 use super::requests::is_transient;
 use super::selection::TopicSelection;
 use super::stream::Stream;
@@ -19,13 +20,11 @@ use super::uploads::Uploads;
 use crate::admin::AdminClient;
 use crate::backup::format::{Manifest, PointId, RunId};
 use crate::backup::{BackupError, BackupStore, Progress, series_of};
-use crate::telemetry::text::{counted, escaped};
+use crate::telemetry::text::counted;
 use crate::types::{Ms, Rng, TopicPartition, WriteBug};
 
 /// After this many passes that retention or compaction has overtaken, the point is written with its gaps.
 const INEXACT_PASSES_MAX: u32 = 5;
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Run<'a> {
     store: &'a BackupStore,
@@ -35,7 +34,7 @@ pub(super) struct Run<'a> {
     progress: &'a Progress,
     id: RunId,
     rng: Rng,
-    cluster_id: Option<String>,
+    owner: Option<Owner>,
     known_groups: Vec<String>,
     is_new_series: bool,
     anchor: Option<Anchor>,
@@ -45,13 +44,6 @@ pub(super) struct Run<'a> {
     checkpoint: (Instant, u64),
     copy: CopyState,
     inexact_passes: u32,
-}
-
-/// A point that has been written.
-pub(super) struct Written {
-    pub(super) manifest: Manifest,
-    /// Why the run fails nevertheless.
-    pub(super) missing_topic: Option<String>,
 }
 
 impl<'a> Run<'a> {
@@ -93,7 +85,7 @@ impl<'a> Run<'a> {
             progress,
             id,
             rng,
-            cluster_id: parent.cluster_id,
+            owner: parent.owner,
             known_groups,
             is_new_series: parent.last_time.is_none(),
             anchor,
@@ -104,16 +96,28 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) async fn run(mut self) -> Result<Written, BackupError> {
+    pub(super) async fn run(mut self) -> Result<Manifest, BackupError> {
+        let result = self.repeat_attempts().await;
+        if result.is_err() {
+            self.copy.uploads.discard().await;
+        }
+        result
+    }
+
+    async fn repeat_attempts(&mut self) -> Result<Manifest, BackupError> {
         let (mut last_cut, mut patience) = (None, Patience::new(self.options.patience));
         loop {
+            let (began, added_bytes) = (Instant::now(), self.copy.uploads.added_bytes);
             let error = match self.attempt(&mut last_cut, &mut patience).await {
-                Ok(Some(written)) => return Ok(written),
+                Ok(Some(manifest)) => return Ok(manifest),
                 Ok(None) => continue,
                 Err(error @ (BackupError::Store(_) | BackupError::Missing { .. })) => return Err(error),
                 Err(error) if self.copy.uploads.has_failed => return Err(error),
                 Err(error) => error,
             };
+            if self.copy.uploads.added_bytes > added_bytes {
+                patience.note_copy(began.elapsed());
+            }
             if is_transient(&error) && patience.pause().await {
                 tracing::debug!("Repeating the cut of the backup: {error}");
                 continue;
@@ -136,12 +140,13 @@ impl<'a> Run<'a> {
         &mut self,
         last_cut: &mut Option<Cut>,
         patience: &mut Patience,
-    ) -> Result<Option<Written>, BackupError> {
+    ) -> Result<Option<Manifest>, BackupError> {
         // A new pass may put a stream into objects of another class.
         self.copy.uploads.flush().await?;
         self.progress.begin("Reading offsets", 0);
-        let cut = Box::pin(Cut::take(self.client, self.selection, &self.known_groups)).await?;
+        let mut cut = Box::pin(Cut::take(self.client, self.selection, &self.known_groups)).await?;
         let missing_topic = self.check(&cut)?;
+        cut.warnings.extend(missing_topic.map(|why| format!("{why}.")));
         let cut = &*last_cut.insert(cut);
         self.aim_at(cut);
         patience.note_backlog(self.copy.streams.iter().fold(0, |sum, it| sum.saturating_add(it.backlog())));
@@ -160,20 +165,16 @@ impl<'a> Run<'a> {
             }
         }
         self.progress.begin("Writing the manifest", 0);
-        Ok(Some(Written { manifest: self.write(cut, Some(&markers)).await?, missing_topic }))
+        self.write(cut, Some(&markers)).await.map(Some)
     }
 
-    /// Rejects a cut that is not what the operator means. A series goes on without a named topic, so that the others stay protected.
+    /// Rejects a cut that is not what the operator means. It returns a warning if a series goes on without a named topic.
     fn check(&mut self, cut: &Cut) -> Result<Option<String>, BackupError> {
-        let owner = self.cluster_id.get_or_insert_with(|| cut.layout.cluster_id.clone());
-        if *owner != cut.layout.cluster_id {
-            return Err(BackupError::Rejected(format!(
-                "{} is a backup of cluster {}, and this is cluster {}. Use another URL for it",
-                self.store.url(),
-                escaped(owner),
-                escaped(&cut.layout.cluster_id)
-            )));
-        }
+        self.owner.get_or_insert_with(|| Owner::first(&cut.layout)).check(
+            &cut.layout,
+            self.selection,
+            self.store.url(),
+        )?;
         let missing =
             self.selection.find_missing(&Vec::from_iter(cut.layout.topics.keys().map(String::as_str)));
         if !cut.topics.iter().any(|it| self.selection.selects(&it.point.name)) {
@@ -193,9 +194,11 @@ impl<'a> Run<'a> {
         for partition in &cut.partitions {
             let (name, id) = (&partition.led.name, cut.topics[partition.topic].point.id);
             let is_same = |it: &Stream| it.topic_id == id || WriteBug::BackupIgnoresTopicId.is_planted();
+            // A topic that was created since the last point may have lost records already.
+            let due_from = if self.is_new_series { partition.bounds.start } else { 0 };
             let new = || match self.copy.streams.last().filter(|_| name.partition > 0) {
-                Some(previous) => previous.next_partition(partition.bounds.start, self.rng.split()),
-                None => Stream::new(name.clone(), id, partition.bounds.start, self.rng.split()),
+                Some(previous) => previous.next_partition(due_from, self.rng.split()),
+                None => Stream::new(name.clone(), id, due_from, self.rng.split()),
             };
             let mut stream = known.remove(name).filter(is_same).unwrap_or_else(new);
             stream.begin_pass(partition.bounds, self.options.recopy_bytes_min);
@@ -215,6 +218,8 @@ impl<'a> Run<'a> {
     async fn write(&mut self, cut: &Cut, markers: Option<&Markers>) -> Result<Manifest, BackupError> {
         let mut manifest = self.manifest(cut, markers);
         manifest.pages = self.copy.uploads.pages(&manifest.topics).await?;
+        // A request that fails may have stored the manifest nevertheless.
+        self.copy.uploads.keep();
         parent::publish(self.store, &manifest, self.anchor.as_ref()).await?;
         (self.anchor, self.last_time) = (Some(Anchor::of(&manifest)), manifest.id.time);
         Ok(manifest)
@@ -236,6 +241,14 @@ impl<'a> Run<'a> {
                 first.name
             ));
         }
+        if let Some(first) = streams.iter().find(|it| it.has_missed_its_start()) {
+            warnings.push(format!(
+                "The cluster deleted the first records of {} before they were backed up, such as {}. That is expected of a restored or \
+                 mirrored topic.",
+                counted(streams.iter().filter(|it| it.has_missed_its_start()).count(), "new partition"),
+                first.name
+            ));
+        }
         if markers.is_some_and(|it| it.is_incomplete) {
             warnings.push(
                 "Transactions that ended during the cut may be partly visible: there are too many producers."
@@ -254,6 +267,7 @@ impl<'a> Run<'a> {
             },
             began: cut.began,
             cluster_id: cut.layout.cluster_id.clone(),
+            offsets_topic_id: cut.layout.offsets_topic_id(),
             selection: self.selection.filter.clone(),
             topics,
             groups: cut.groups.clone(),
@@ -264,35 +278,5 @@ impl<'a> Run<'a> {
             gaps: streams.iter().filter(|_| markers.is_some()).flat_map(Stream::gaps).collect(),
             warnings,
         }
-    }
-}
-
-/// Bounds the time for which a run repeats failed attempts. A long copy that gains on the producers gets that time again.
-struct Patience {
-    limit: Duration,
-    failing_since: Option<Instant>,
-    backoff: Duration,
-    lowest_backlog: u64,
-}
-
-impl Patience {
-    fn new(limit: Duration) -> Patience {
-        Patience { limit, failing_since: None, backoff: BACKOFF_MIN, lowest_backlog: u64::MAX }
-    }
-
-    fn note_backlog(&mut self, backlog: u64) {
-        if backlog < self.lowest_backlog {
-            *self = Patience { lowest_backlog: backlog, ..Patience::new(self.limit) };
-        }
-    }
-
-    /// Sleeps until the next attempt. Returns false if the time is up.
-    async fn pause(&mut self) -> bool {
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.limit {
-            return false;
-        }
-        sleep(self.backoff).await;
-        self.backoff = BACKOFF_MAX.min(2 * self.backoff);
-        true
     }
 }

@@ -13,26 +13,14 @@ use crate::backup::format::{Quota, TopicPoint};
 use crate::backup::{BackupError, schemas};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
 use crate::schema::api::{DescribeAclsRequest, MetadataRequest};
-use crate::schema::mirror::SourceAcl;
+use crate::schema::mirror::{CLEANUP_KEYS, PRODUCE_KEYS, SourceAcl};
 use crate::schema::restore::RESTORE_IN_PROGRESS;
 use crate::schema::text;
 use crate::types::ErrorCode;
 
-/// These decide which records a topic keeps and accepts, so a point also has their inherited values.
-const INHERITED_KEYS: [&str; 12] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.difference.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
+/// Before Kafka 4.0, this stands in for both timestamp limits.
+const OLD_TIMESTAMP_KEY: &str = "message.timestamp.difference.max.ms";
+const NO_SCHEMAS: &str = "The point has no schemas: if the cluster has a registry, the user needs Read and DescribeConfigs on _schemas.";
 const TOPICS_PER_REQUEST: usize = 200;
 /// The bit of the operation Read in a set of authorized operations.
 const MAY_READ: i32 = 1 << 3;
@@ -53,14 +41,16 @@ pub(super) async fn topics(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Topic>, BackupError> {
     let (names, mut topics) = (Vec::from_iter(layout.topics.keys().cloned()), Vec::new());
+    let may_read_schemas = may_read_schemas(client).await?;
+    if !may_read_schemas && !layout.topics.contains_key(schemas::TOPIC) {
+        warnings.push(NO_SCHEMAS.to_owned());
+    }
     for names in names.chunks(TOPICS_PER_REQUEST) {
         let described = in_time(Target::Any, configs::describe(client, ConfigKind::Topic, names)).await?;
         for (name, entries) in names.iter().zip(described) {
             let is_denied = matches!(&entries, Err(it) if it.code == ErrorCode::TopicAuthorizationFailed);
-            if !selection.selects(name) && (is_denied || !may_read_schemas(client).await?) {
-                warnings.push(format!(
-                    "The point has no schemas: the user needs Read and DescribeConfigs on {name}."
-                ));
+            if !selection.selects(name) && (is_denied || !may_read_schemas) {
+                warnings.push(NO_SCHEMAS.to_owned());
                 continue;
             }
             let failed =
@@ -76,15 +66,19 @@ pub(super) async fn topics(
     Ok(topics)
 }
 
+/// True also if the topic does not exist. A listing of all topics does not show whether it is hidden.
 async fn may_read_schemas(client: &AdminClient) -> Result<bool, AdminError> {
     let request = MetadataRequest::default()
         .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(text(schemas::TOPIC).into()))]))
         .with_allow_auto_topic_creation(false)
         .with_include_topic_authorized_operations(true);
     let topics = call(client, Target::Any, 9..=12, &request).await?.topics;
-    Ok(topics
-        .iter()
-        .all(|it| it.topic_authorized_operations < 0 || it.topic_authorized_operations & MAY_READ != 0))
+    Ok(topics.iter().all(|it| match ErrorCode::from_answer(it.error_code) {
+        ErrorCode::None => {
+            it.topic_authorized_operations < 0 || it.topic_authorized_operations & MAY_READ != 0
+        }
+        code => code != ErrorCode::TopicAuthorizationFailed,
+    }))
 }
 
 fn topic(name: &str, layout: &Layout, entries: &[ConfigEntry]) -> Result<Topic, BackupError> {
@@ -104,7 +98,13 @@ fn topic(name: &str, layout: &Layout, entries: &[ConfigEntry]) -> Result<Topic, 
         let Some(value) = entry.value.clone() else { continue };
         if entry.is_override {
             configs.insert(entry.key.clone(), value);
-        } else if INHERITED_KEYS.contains(&entry.key.as_str()) {
+        } else if CLEANUP_KEYS
+            .iter()
+            .chain(&PRODUCE_KEYS)
+            .chain([&OLD_TIMESTAMP_KEY])
+            .any(|it| *it == entry.key)
+        {
+            // These decide which records a topic keeps and accepts, so a point also has their inherited values.
             inherited_configs.insert(entry.key.clone(), value);
         }
     }

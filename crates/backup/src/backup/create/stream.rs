@@ -97,17 +97,17 @@ struct PassState {
 }
 
 impl Stream {
-    /// A partition that the backup does not have.
-    pub(super) fn new(name: TopicPartition, topic_id: Option<TopicId>, start: Offset, rng: Rng) -> Stream {
-        let cursor = StreamCursor { due_from: start, ..StreamCursor::default() };
+    /// A partition that the backup does not have. Its point has a gap if it starts above `due_from`.
+    pub(super) fn new(name: TopicPartition, topic_id: Option<TopicId>, due_from: Offset, rng: Rng) -> Stream {
+        let cursor = StreamCursor { due_from, ..StreamCursor::default() };
         Stream::resume(name, topic_id, PartitionPoint { cursor, ..PartitionPoint::default() }, true, rng)
     }
 
     /// The next partition of the same topic, which the backup does not have. If a point has the topic, all its records are due.
-    pub(super) fn next_partition(&self, start: Offset, rng: Rng) -> Stream {
+    pub(super) fn next_partition(&self, due_from: Offset, rng: Rng) -> Stream {
         let name = TopicPartition::new(self.name.topic.clone(), self.name.partition + 1);
         let is_published = self.point.cursor.is_published;
-        let mut stream = Stream::new(name, self.topic_id, if is_published { 0 } else { start }, rng);
+        let mut stream = Stream::new(name, self.topic_id, if is_published { 0 } else { due_from }, rng);
         stream.point.cursor.is_published = is_published;
         stream
     }
@@ -390,6 +390,12 @@ impl Stream {
         point
     }
 
+    /// True if retention has deleted records of a partition that no point has. The source does not tell whether it ever had them.
+    pub(super) fn has_missed_its_start(&self) -> bool {
+        let cursor = &self.point.cursor;
+        !cursor.is_published && cursor.due_from == 0 && self.point.start > 0 && self.bounds.policy.expires
+    }
+
     /// What the point of this pass lacks.
     pub(super) fn gaps(&self) -> Vec<Gap> {
         let (start, cursor, mut gaps) = (self.point.start, &self.point.cursor, Vec::new());
@@ -410,7 +416,7 @@ impl Stream {
                 (true, true) if start > cursor.due_from => {
                     (true, "retention or DeleteRecords removed the records before they were in a point")
                 }
-                _ => (false, "the records were deleted while the partition was being copied from its start"),
+                _ => (false, "the records were deleted before the first copy of the partition had read them"),
             };
             let from = if self.pass.is_overtaken { self.bounds.start } else { start };
             add(from.min(cursor.due_from)..start, is_loss, cause);

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
+use tokio::time::timeout;
 
-use crate::backup::format::{IndexedObject, PageRef, RunId, StreamId, TopicPoint};
+use crate::backup::format::{Directory, IndexedObject, ObjectId, PageRef, RunId, StreamId, TopicPoint};
 use crate::backup::{BackupError, BackupStore, DataBuilder, IndexWriter};
 use crate::types::{Offset, TopicPartition};
 
@@ -16,6 +18,8 @@ use crate::types::{Offset, TopicPartition};
 const OPEN_OBJECTS_MAX: usize = 2;
 const UPLOADS_MAX: usize = 4;
 const CHUNKS_PER_OBJECT_MAX: usize = 10_000;
+/// A store that is down must not delay the error of a run for long.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct OpenObject {
@@ -33,6 +37,8 @@ pub(super) struct Uploads {
     open_bytes: usize,
     /// They complete in the order in which they began, which is the order of the index.
     sending: FuturesOrdered<BoxFuture<'static, Result<IndexedObject, BackupError>>>,
+    /// The numbers of the data objects that no manifest can refer to.
+    unreferenced: Vec<u32>,
     /// The bytes of batches that the run has added.
     pub(super) added_bytes: u64,
     /// A chunk is lost, so the run cannot write another manifest.
@@ -54,6 +60,7 @@ impl Uploads {
             open: BTreeMap::new(),
             open_bytes: 0,
             sending: FuturesOrdered::new(),
+            unreferenced: Vec::new(),
             added_bytes: 0,
             has_failed: false,
         }
@@ -90,6 +97,7 @@ impl Uploads {
         let Some(OpenObject { builder, .. }) = self.open.remove(class) else { return };
         self.open_bytes -= builder.bytes();
         let (store, run, number) = (Arc::clone(&self.store), self.run, self.index.next_number());
+        self.unreferenced.push(number);
         self.sending.push_back(Box::pin(async move { store.put_data(run, number, builder).await }));
     }
 
@@ -121,6 +129,25 @@ impl Uploads {
             }
             let Some(object) = self.next().await else { return Ok(()) };
             self.record(object).await?;
+        }
+    }
+
+    /// A manifest may refer to the objects so far.
+    pub(super) fn keep(&mut self) {
+        self.unreferenced.clear();
+    }
+
+    /// Tries to delete the other objects, which would keep a full store full. A prune deletes what is left after a week.
+    pub(super) async fn discard(mut self) {
+        let delete_all = async {
+            while self.sending.next().await.is_some() {}
+            for &number in &self.unreferenced {
+                self.store.delete(&ObjectId { run: self.run, number }.key(Directory::Data)).await?;
+            }
+            Ok::<_, BackupError>(())
+        };
+        if let Ok(Err(error)) = timeout(DISCARD_TIMEOUT, delete_all).await {
+            tracing::debug!("Cannot delete the objects of a failed backup run: {error}");
         }
     }
 

@@ -27,6 +27,9 @@ pub struct Manifest {
     /// What was acknowledged or committed before this time is in the point, except for `gaps`.
     pub began: Ms,
     pub cluster_id: String,
+    /// The id of `__consumer_offsets`, which is never deleted. A cluster that was rebuilt with the same cluster id has another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsets_topic_id: Option<TopicId>,
     /// `--topics` and `--exclude-topics`. A topic that this selects and the point lacks did not exist, or was not visible to the user.
     pub selection: NameFilter,
     /// Ordered by name.

@@ -8,13 +8,14 @@ use futures_util::future::join_all;
 
 use super::cluster::{is_retriable, retrying};
 use super::logs::Topic;
-use super::{PlannedTopic, RestoreReport, TopicStatus};
-use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
+use super::{PlannedTopic, RestorePlan, RestoreReport, TopicStatus};
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, mirrors};
 use crate::backup::BackupError;
 use crate::backup::format::GroupOffset;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::schema::api::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use crate::schema::mirror::{GroupLocation, MirrorQuery};
 use crate::schema::text;
 use crate::telemetry::text::escaped;
 use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
@@ -27,8 +28,11 @@ type Offsets<'a> = Vec<(Topic<'a>, &'a BTreeMap<PartitionIndex, GroupOffset>)>;
 enum Outcome {
     Set,
     Unchanged,
-    /// The group committed in an unfinished topic before it got its offsets.
-    HasOthers,
+    /// The group has committed other offsets. On a new topic, it did so before it got those of the point.
+    HasOthers {
+        is_on_new_topic: bool,
+        example: String,
+    },
 }
 
 /// The groups that have offsets on `topics`.
@@ -58,35 +62,51 @@ fn by_group<'a>(topics: &[Topic<'a>]) -> BTreeMap<&'a str, Offsets<'a>> {
 /// Sets the offsets that the groups lack. With `only_skipped`, it tries the groups that `report` lists as skipped again.
 pub(super) async fn restore(
     client: &AdminClient,
+    plan: &RestorePlan,
     topics: &[Topic<'_>],
     report: &mut RestoreReport,
     only_skipped: bool,
 ) -> Result<(), BackupError> {
     let mut groups = Vec::from_iter(by_group(topics));
+    groups.retain(|(group, _)| plan.groups.binary_search_by(|it| it.as_str().cmp(group)).is_ok());
     groups.retain(|(group, _)| !only_skipped || report.skipped_groups.remove(*group).is_some());
     for part in groups.chunks(CONCURRENT_GROUPS) {
         let mut calls = Vec::new();
         for (group, offsets) in part {
-            calls.push(retrying(client, move || set_missing(client, group, offsets)));
+            let is_reset = plan.reset_groups.contains(*group);
+            calls.push(retrying(client, move || set_missing(client, group, offsets, is_reset)));
         }
-        for ((group, _), outcome) in part.iter().zip(join_all(calls).await) {
-            let why = match outcome {
+        for ((group, offsets), outcome) in part.iter().zip(join_all(calls).await) {
+            let remedy = "run the same command with --reset-group and its name";
+            let (is_failure, why) = match outcome {
                 Ok(Outcome::Unchanged) => continue,
                 Ok(Outcome::Set) => {
                     report.groups.push((*group).to_owned());
                     continue;
                 }
-                Ok(Outcome::HasOthers) => "it has committed other offsets on the new topic".to_owned(),
+                Ok(Outcome::HasOthers { is_on_new_topic, example }) => (
+                    is_on_new_topic,
+                    format!(
+                        "it has committed {example}. If it has skipped records, stop its members and {remedy}"
+                    ),
+                ),
                 Err(AdminError::Kafka(error)) if error.code == ErrorCode::UnknownMemberId => {
-                    "it has members. Stop them, and run the same command again".to_owned()
+                    // The members read the original topics, as during a drill.
+                    let is_copy = offsets.iter().all(|(it, _)| it.planned.name != it.planned.source);
+                    if is_copy && !plan.reset_groups.contains(*group) {
+                        (false, "it has members, and its topics are restored under other names".to_owned())
+                    } else {
+                        (true, format!("it has members. Stop them, and {remedy}"))
+                    }
                 }
                 Err(error) if is_retriable(&error) => {
                     let why = format!("Failed to set the offsets of group {}: {error}", escaped(group));
                     return Err(BackupError::Unavailable(format!("{why}. Run the same command again")));
                 }
-                Err(error) => error.to_string(),
+                Err(error) => (true, error.to_string()),
             };
-            report.skipped_groups.insert((*group).to_owned(), why);
+            let groups = if is_failure { &mut report.skipped_groups } else { &mut report.unchanged_groups };
+            groups.insert((*group).to_owned(), why);
         }
     }
     Ok(())
@@ -96,6 +116,7 @@ async fn set_missing(
     client: &AdminClient,
     group: &str,
     offsets: &Offsets<'_>,
+    is_reset: bool,
 ) -> Result<Outcome, AdminError> {
     let coordinator = Target::Broker(client.coordinator(CoordinatorKind::Group, group).await?);
     // Both requests name topic ids, so the offsets of a deleted topic with the same name never count.
@@ -123,7 +144,7 @@ async fn set_missing(
             }
         }
     }
-    let (mut topics, mut has_others) = (Vec::new(), false);
+    let (mut topics, mut is_on_new_topic, mut example) = (Vec::new(), false, None);
     for (topic, offsets) in offsets {
         let mut partitions = Vec::new();
         for (&partition_index, stored) in *offsets {
@@ -132,8 +153,15 @@ async fn set_missing(
                 .and_then(|at| topic.planned.stored().partitions.get(at));
             let Some(offset) = point.map(|it| stored.offset.min(it.end).max(it.start)) else { continue };
             match committed.get(&(topic.id.0, partition_index)) {
-                Some(own) => has_others |= *own != offset && topic.planned.status == TopicStatus::New,
-                None => partitions.push(OffsetCommitRequestPartition {
+                Some(own) if *own == offset => {}
+                Some(own) if !is_reset => {
+                    is_on_new_topic |= topic.planned.status == TopicStatus::New;
+                    let name = &topic.planned.name;
+                    example.get_or_insert_with(|| {
+                        format!("offset {own} of {name}-{partition_index}, where the point has {offset}")
+                    });
+                }
+                _ => partitions.push(OffsetCommitRequestPartition {
                     partition_index,
                     committed_offset: offset,
                     committed_metadata: Some(text(&stored.metadata)),
@@ -152,13 +180,41 @@ async fn set_missing(
             topic.partitions.iter().try_for_each(|it| KafkaError::check(it.error_code, None))?;
         }
     }
-    Ok(if has_others {
-        Outcome::HasOthers
-    } else if is_unchanged {
-        Outcome::Unchanged
-    } else {
-        Outcome::Set
+    Ok(match example {
+        Some(example) => Outcome::HasOthers { is_on_new_topic, example },
+        None if is_unchanged => Outcome::Unchanged,
+        None => Outcome::Set,
     })
+}
+
+/// Those of `groups` that a mirror may hold. A commit would end the hold, and the group could then consume in both clusters.
+pub(super) async fn held_by_mirrors(
+    client: &AdminClient,
+    groups: &[String],
+) -> Result<Vec<String>, AdminError> {
+    if groups.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (query, mut held) = (MirrorQuery { mirror: None, topics: Some(Vec::new()) }, BTreeSet::new());
+    for view in retrying(client, || mirrors::describe(client, &query)).await?.mirrors {
+        match view.sync.filter(|it| it.groups_age_ms.is_some()) {
+            Some(sync) => {
+                held.extend(
+                    sync.groups
+                        .into_iter()
+                        .filter(|it| it.location != GroupLocation::Local)
+                        .map(|it| it.group),
+                );
+            }
+            // A mirror that has not reported its groups may hold any that it selects, until it has been switched.
+            None if view.mirror.new_topics.is_some() => {
+                let matcher = view.mirror.options.groups.compile().map_err(AdminError::Other)?;
+                held.extend(groups.iter().filter(|it| matcher.matches(it)).cloned());
+            }
+            None => {}
+        }
+    }
+    Ok(groups.iter().filter(|it| held.contains(*it)).cloned().collect())
 }
 
 /// Those of `groups` that have members now. It is only a warning, so an error counts as none.

@@ -12,7 +12,7 @@ mod plan;
 mod run;
 mod settings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -36,6 +36,9 @@ pub struct RestoreOptions {
     /// They replace the settings of every topic, except the schema registry's.
     pub configs: BTreeMap<String, String>,
     pub replication_factor: Option<i16>,
+    pub skips_groups: bool,
+    /// These groups get the point's offsets even if they have committed others on the restored topics.
+    pub reset_groups: BTreeSet<String>,
     pub acls: bool,
     /// Restores the schemas, whatever `topics` selects. Otherwise `_schemas` is an ordinary topic, which has to be named.
     pub schemas: bool,
@@ -57,6 +60,8 @@ pub struct RestorePlan {
     pub warnings: Vec<String>,
     #[serde(skip)]
     throttle: Option<u64>,
+    #[serde(skip)]
+    reset_groups: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -101,6 +106,8 @@ pub struct RestoreReport {
     pub groups: Vec<String>,
     /// The reason, by group, for offsets that were not set.
     pub skipped_groups: BTreeMap<String, String>,
+    /// The same for the groups that need not have lost their position, so the restore does not fail.
+    pub unchanged_groups: BTreeMap<String, String>,
     pub acls: usize,
     pub quotas: usize,
 }

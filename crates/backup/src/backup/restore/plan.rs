@@ -7,19 +7,22 @@ use super::settings::{self, Defaults, RETENTION};
 use super::{PlannedTopic, RestoreOptions, RestorePlan, TopicStatus, access, cluster, groups, some_of};
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigKind};
+use crate::admin::items::has_code;
 use crate::admin::text::duration;
 use crate::backup::format::{Manifest, PointId};
 use crate::backup::schemas::{self, SchemaPlan};
 use crate::backup::{BackupError, BackupStore, Selection, last_point_with, needed_bytes, select};
 use crate::config::Props;
 use crate::env::net::BoxFuture;
-use crate::schema::mirror::{NameFilter, NameMatcher, TopicState};
+use crate::schema::mirror::{NameMatcher, TopicState};
 use crate::schema::restore::{RestoreOrigin, RestoreTarget};
 use crate::telemetry::text::escaped;
-use crate::types::{CollectBTree, Ms};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 /// The plan warns if the point is older than this fraction of a topic's retention.
 const NOTABLE_AGE_DIVISOR: Ms = 10;
+/// It also warns of a topic whose point is this much older than the newest one.
+const NOTABLE_LAG_MS: Ms = 3_600_000;
 
 /// The topics that each warning concerns.
 type Notices = BTreeMap<String, Vec<String>>;
@@ -56,7 +59,11 @@ async fn build(
         settings::check(key, value).or_else(|why| rejected(format!("Cannot set {}: {why}", escaped(key))))?;
     }
     Box::pin(cluster::require_support(client)).await?;
-    let target = cluster::describe(client).await?;
+    let target = cluster::describe(client).await;
+    if has_code(&target, ErrorCode::ClusterAuthorizationFailed) {
+        return rejected("A restore needs Alter on the cluster. Run it as a super user".to_owned());
+    }
+    let target = target?;
     let mut planner = Planner { store, client, options: &options, matcher, target, notices: Notices::new() };
     let unfinished = planner.unfinished().await?;
     // The other topics of an interrupted restore have to come from the same time.
@@ -70,7 +77,14 @@ async fn build(
     let schemas = if is_registry_unfinished {
         SchemaPlan::RestoreTopic
     } else if options.schemas && !options.renames.contains_key(schemas::TOPIC) {
-        Box::pin(schemas::plan(store, client, &selection)).await?
+        Box::pin(schemas::plan(store, client, &selection)).await.or_else(|error| match &error {
+            BackupError::Store(_) | BackupError::Unavailable(_) | BackupError::Rejected(_) => Err(error),
+            BackupError::Cluster(cause) if cluster::is_retriable(cause) => Err(error),
+            _ => rejected(format!(
+                "Cannot compare the schemas: {}. Pass --no-schemas to restore only the topics",
+                error.to_string().trim_end_matches('.')
+            )),
+        })?
     } else {
         SchemaPlan::Nothing
     };
@@ -86,7 +100,23 @@ async fn build(
         return rejected(format!("The cluster rejects topics of this restore. {}", some_of(&causes, "; ")));
     }
     measure(store, &mut topics).await?;
-    let groups = groups::names(&topics);
+    for topic in topics.iter().filter(|it| time.saturating_sub(it.point.time) > NOTABLE_LAG_MS) {
+        let notice =
+            format!("The backup of another selection ended with the point {}, which restores", topic.point);
+        planner.notices.entry(notice).or_default().push(topic.name.clone());
+    }
+    let mut groups = if options.skips_groups { Vec::new() } else { groups::names(&topics) };
+    if let Some(unknown) = options.reset_groups.iter().find(|it| !groups.contains(it)) {
+        return rejected(format!("Group {} has no offsets on the topics of this restore", escaped(unknown)));
+    }
+    let mut held = Box::pin(groups::held_by_mirrors(client, &groups)).await?;
+    held.retain(|it| !options.reset_groups.contains(it));
+    if !held.is_empty() {
+        groups.retain(|it| held.binary_search(it).is_err());
+        let notice =
+            "A mirror holds these groups, so they get no offsets without --reset-group, which ends the hold";
+        planner.notices.insert(notice.to_owned(), held);
+    }
     let active = groups::with_members(client, &groups).await;
     if !active.is_empty() {
         planner.notices.insert(
@@ -101,7 +131,7 @@ async fn build(
     let acls =
         if options.acls { Box::pin(access::missing_acls(client, &selection)).await? } else { Vec::new() };
     let mut quotas = Vec::new();
-    if options.topics == NameFilter::default() {
+    if options.topics.include.is_empty() {
         match Box::pin(access::missing_quotas(client, &selection)).await {
             Ok(missing) => quotas = missing,
             Err(error) => warnings
@@ -111,7 +141,8 @@ async fn build(
     let gaps =
         topics.iter().flat_map(|topic| topic.manifest.gaps.iter().filter(|gap| gap.topic == topic.source));
     let gaps = gaps.cloned().collect();
-    Ok(RestorePlan { topics, groups, schemas, acls, quotas, gaps, warnings, throttle: options.throttle })
+    let (throttle, reset_groups) = (options.throttle, options.reset_groups.clone());
+    Ok(RestorePlan { topics, groups, schemas, acls, quotas, gaps, warnings, throttle, reset_groups })
 }
 
 impl Planner<'_> {
@@ -134,20 +165,20 @@ impl Planner<'_> {
             && (source != schemas::TOPIC || (is_named() && !self.is_registry(source)))
     }
 
-    /// The interrupted restores that this one continues, with their points.
+    /// The earlier restores that this one continues, with their points. The reset of a group continues a finished one.
     async fn unfinished(&self) -> Result<Vec<(RestoreOrigin, PointId)>, BackupError> {
         let points: BTreeMap<String, PointId> =
             self.store.points().await?.into_iter().map(|it| (it.key(), it)).collect_btree();
         let mut found = Vec::new();
         for (name, topic) in &self.target.topics {
-            let Some(origin) =
-                topic.as_ref().filter(|it| it.state != TopicState::Stopped).map(|it| &it.origin)
-            else {
-                continue;
+            let Some(topic) = topic else { continue };
+            let (origin, is_finished) = (&topic.origin, topic.state == TopicState::Stopped);
+            let is_continued = if is_finished {
+                self.selects(&origin.topic) && !self.options.reset_groups.is_empty()
+            } else {
+                self.selects(&origin.topic) || self.is_registry(&origin.topic)
             };
-            if self.name_of(&origin.topic) != name
-                || !(self.selects(&origin.topic) || self.is_registry(&origin.topic))
-            {
+            if !is_continued || self.name_of(&origin.topic) != name {
                 continue;
             }
             let why = match points.get(&origin.point) {
@@ -155,6 +186,7 @@ impl Planner<'_> {
                     found.push((origin.clone(), *point));
                     continue;
                 }
+                _ if is_finished => continue,
                 Some(point) => format!(
                     "the point {point}, which is later than --at. Continue it with --at {point}, or delete"
                 ),
@@ -185,9 +217,8 @@ impl Planner<'_> {
             };
             manifests.insert(*point, Arc::clone(&manifest));
             sources.insert(origin.topic.clone(), manifest);
-            let notice = format!(
-                "This continues an interrupted restore from {point}. For another point, first delete"
-            );
+            let notice =
+                format!("This continues an earlier restore from {point}. For another point, first delete");
             let name = self.name_of(&origin.topic).to_owned();
             self.notices.entry(notice).or_default().push(name);
         }
@@ -283,7 +314,9 @@ impl Planner<'_> {
                     topic.replication_factor = found.replication_factor;
                 }
                 Some(Some(found)) => {
-                    taken.push(format!("{} (restored from {})", topic.name, found.origin.point))
+                    let key = &found.origin.point;
+                    let point = PointId::parse(key).map_or_else(|| key.clone(), |it| it.to_string());
+                    taken.push(format!("{} (restored with --at {point})", topic.name));
                 }
                 Some(None) => taken.push(topic.name.clone()),
             }
@@ -299,20 +332,17 @@ impl Planner<'_> {
         Ok(topics)
     }
 
-    /// Fails if retention would delete all records of a topic as soon as it is restored.
+    /// Fails if retention would delete all records of every topic as soon as it is restored.
     async fn configure(&mut self, topics: &mut [PlannedTopic]) -> Result<(), BackupError> {
         let defaults = Defaults::read(self.client).await;
-        let continued: Vec<_> = topics
-            .iter()
-            .filter(|it| it.status == TopicStatus::Continued)
-            .map(|it| it.name.clone())
-            .collect();
-        let described = configs::describe(self.client, ConfigKind::Topic, &continued).await?;
-        let mut current: BTreeMap<_, _> = continued.into_iter().zip(described).collect_btree();
-        let (now, mut expired) = (self.client.now(), Vec::new());
-        for topic in topics.iter_mut().filter(|it| it.status != TopicStatus::Restored) {
-            let overrides =
-                if self.is_registry(&topic.source) { Props::new() } else { self.options.configs.clone() };
+        let existing = topics.iter().filter(|it| it.status != TopicStatus::New);
+        let existing = Vec::from_iter(existing.map(|it| it.name.clone()));
+        let described = configs::describe(self.client, ConfigKind::Topic, &existing).await?;
+        let mut current: BTreeMap<_, _> = existing.into_iter().zip(described).collect_btree();
+        let (now, mut expired, mut keeps_records) = (self.client.now(), Vec::new(), false);
+        for topic in topics {
+            let is_registry = self.is_registry(&topic.source);
+            let overrides = if is_registry { Props::new() } else { self.options.configs.clone() };
             let (is_new, age) = (topic.status == TopicStatus::New, now.saturating_sub(topic.point.time));
             let mut notices = Vec::new();
             let mut settings =
@@ -324,25 +354,49 @@ impl Planner<'_> {
             if let Some(Ok(entries)) = current.remove(&topic.name) {
                 settings.extend(entries.into_iter().filter_map(|it| Some((it.key, it.value?))));
             }
+            let is_finished = topic.status == TopicStatus::Restored;
+            for (key, value) in overrides.iter().filter(|(key, value)| settings.get(*key) != Some(value)) {
+                notices.push(if is_finished {
+                    format!("--config does not change a topic that is restored. Set {key}={value} with `ottla configs set` on")
+                } else {
+                    let old = settings.get(key).map_or("the default", String::as_str);
+                    format!("{key}={value} replaces {old}, until you change it with `ottla configs set`, on")
+                });
+            }
             settings.extend(overrides.clone());
-            let has_records = topic.stored().partitions.iter().any(|it| it.start < it.end);
-            match defaults.retention_ms(&settings).filter(|_| has_records) {
-                Some(ms) if ms <= age && !overrides.contains_key(RETENTION) => expired.push(format!("{} ({})", topic.name, duration(ms))),
-                Some(ms) if age > ms / NOTABLE_AGE_DIVISOR => notices.push(format!(
-                    "The point is {} old, so a retention of {} deletes its oldest records soon after the restore, unless you pass --config \
-                     {RETENTION}=-1",
-                    duration(age),
-                    duration(ms)
-                )),
-                _ => {}
+            let has_records = !is_registry && topic.stored().partitions.iter().any(|it| it.start < it.end);
+            match defaults.retention_ms(&settings).filter(|_| has_records && !is_finished) {
+                Some(ms) if ms <= age && !overrides.contains_key(RETENTION) => {
+                    expired.push(format!("{} ({})", topic.name, duration(ms)))
+                }
+                retention => {
+                    keeps_records |= has_records;
+                    notices.extend(retention.filter(|ms| age > ms / NOTABLE_AGE_DIVISOR).map(|ms| format!(
+                        "The point is {} old, so a retention of {} deletes its oldest records soon after the restore, unless you pass \
+                         --config {RETENTION}=-1",
+                        duration(age),
+                        duration(ms)
+                    )));
+                }
             }
             notices.into_iter().for_each(|it| self.notices.entry(it).or_default().push(topic.name.clone()));
-            topic.configs = if is_new { settings } else { overrides };
+            topic.configs = match topic.status {
+                TopicStatus::New => settings,
+                TopicStatus::Continued => overrides,
+                TopicStatus::Restored => Props::new(),
+            };
         }
-        if !expired.is_empty() {
+        if !expired.is_empty() && keeps_records {
+            // The lost cluster would have deleted them too, and --config would change every other topic.
+            let notice = format!(
+                "Retention deletes all records of some topics right after the restore. To keep them, first restore only those with --topics \
+                 and --config {RETENTION}=-1, and then run this command"
+            );
+            self.notices.insert(notice, expired);
+        } else if !expired.is_empty() {
             return rejected(format!(
                 "The point is older than the retention of these topics, which would delete all their records at once: {}. Pass --config \
-                 {RETENTION}=-1 or another retention, or leave them out with --exclude-topics",
+                 {RETENTION}=-1 or another retention",
                 some_of(&expired, ", ")
             ));
         }

@@ -56,14 +56,14 @@ async fn run_steps(
     let topics = run.create(plan).await?;
     // A group that starts during the restore then waits at its offset, instead of resetting it.
     progress.begin("Setting group offsets", 0);
-    groups::restore(client, &topics, &mut report, false).await?;
+    groups::restore(client, plan, &topics, &mut report, false).await?;
     // Consumers need the schemas to read the other topics.
     let unfinished = topics.iter().copied().filter(|it| it.planned.status != TopicStatus::Restored);
     let (first, others): (Vec<_>, Vec<_>) = unfinished.partition(|it| it.planned.name == schemas::TOPIC);
     for wave in [first, others] {
         let whole = Box::pin(run.until(wave, LOG_APPENDING)).await;
         progress.begin("Making topics writable", 0);
-        groups::restore(client, &topics, &mut report, true).await?;
+        groups::restore(client, plan, &topics, &mut report, true).await?;
         let writable = Box::pin(run.make_writable(whole)).await?;
         report.topics.extend(writable.iter().map(|it| it.planned.name.clone()));
     }

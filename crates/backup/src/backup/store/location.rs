@@ -52,7 +52,9 @@ pub(super) fn connect(
     };
     let timeout = timeout.ok_or_else(|| format!("{TIMEOUT} must be a positive number of milliseconds"))?;
     let mut config = configure(url, props, variables)?;
-    "the backup's URL".clone_into(&mut config.location_key);
+    let is_bucket = matches!(config.location, StoreLocation::Bucket(_));
+    let advice = if is_bucket { "the backup's URL" } else { "the backup's directory and its free space" };
+    advice.clone_into(&mut config.location_key);
     match &mut config.location {
         StoreLocation::Directory(root) => prepare_directory(env, root, create)?,
         StoreLocation::Bucket(bucket) if bucket.provider == Provider::S3 => request_checksums(bucket),

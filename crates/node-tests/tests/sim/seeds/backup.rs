@@ -20,16 +20,15 @@ fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
 
 #[test]
 fn a_restore_to_each_destination_passes() {
-    let mut reached = Vec::new();
-    for seed in [10, 13, 14, run_seed()] {
+    let mut missing =
+        vec!["of another size", "beside the originals", "in place of deleted topics", "aborts a late commit"];
+    // Only every fourth seed delays the end offsets, which a late commit needs.
+    let mut seeds = [run_seed(), 10, 14].into_iter().chain((13..).step_by(4).take(SEEDS_TO_FIND));
+    while !missing.is_empty() {
+        let seed = seeds.next().unwrap_or_else(|| panic!("no seed reaches {missing:?}"));
         let outcome = run(seed);
         assert_eq!(outcome.violation, None, "cargo dev sim --backup --seed {seed}");
-        reached.extend(situations(&outcome).map(str::to_owned));
-    }
-    for situation in
-        ["of another size", "beside the originals", "in place of deleted topics", "aborts a late commit"]
-    {
-        assert!(reached.iter().any(|it| it.contains(situation)), "no seed reaches: {situation}");
+        missing.retain(|situation| !situations(&outcome).any(|it| it.contains(situation)));
     }
 }
 

@@ -261,7 +261,7 @@ impl World {
     /// Returns the number of objects that it has deleted.
     async fn prune(&self, host: &SimNet, clock_skew_ms: Ms, keep_ms: Ms) -> Result<u64, BackupError> {
         let (process, options) =
-            (self.start_process(host, clock_skew_ms), PruneOptions { keep_ms, is_dry_run: false });
+            (self.start_process(host, clock_skew_ms), PruneOptions { keep_ms, ..PruneOptions::default() });
         let report = Box::pin(prune(&process.open_store()?, options, &Progress::default())).await?;
         self.model.note(format!("the prune has deleted {} objects", report.deleted_objects));
         self.reached_if(

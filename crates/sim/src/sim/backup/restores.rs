@@ -205,7 +205,11 @@ impl World {
             self.enter_topic(restore.site, topic + restore.shift, began).await?;
         }
         self.check_configs(restore).await?;
-        let is_skipped = |group: &u32| report.skipped_groups.contains_key(group_id(*group).as_str());
+        let is_skipped = |group: &u32| {
+            let (id, RestoreReport { skipped_groups, unchanged_groups, .. }) = (group_id(*group), &report);
+            skipped_groups.contains_key(id.as_str())
+                || unchanged_groups.get(id.as_str()).is_some_and(|why| why.contains("it has members"))
+        };
         let (skipped, groups): (Vec<_>, Vec<_>) = (0..GROUPS).partition(is_skipped);
         let may_have_member = |group: &u32| *group == 0 && restore.site.name == self.source.name;
         require(skipped.iter().all(may_have_member), || {
