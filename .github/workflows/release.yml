@@ -44,7 +44,7 @@ jobs:
       - name: Build the image from the same binary
         run: |
           mkdir target/image
-          cp "target/$ARCH-unknown-linux-musl/dist/ottla.stripped" target/image/ottla
+          strip -o target/image/ottla "target/$ARCH-unknown-linux-musl/dist/ottla"
           docker build -f docker/Dockerfile --build-context binary=target/image -t "ottla:$ARCH" .
           docker save "ottla:$ARCH" | gzip > "target/dist/ottla-${GITHUB_REF_NAME#v}-$ARCH-image.tar.gz"
           docker build -f docker/Dockerfile --target sources \
@@ -80,14 +80,15 @@ jobs:
         with:
           path: target/dist
           merge-multiple: true
-      - name: Pack the binaries of both tarballs
+      - name: Pack the binaries of both wheels
         run: |
           name="ottla-${GITHUB_REF_NAME#v}"
           for arch in x86_64 aarch64; do
-            tar -xzf "target/dist/$name-$arch-linux.tar.gz" -C target
+            unzip -p target/dist/*"$arch".whl '*.data/scripts/ottla' > "target/$arch"
           done
+          tar -xzf "target/dist/$name-x86_64-linux.tar.gz" -C target
           sh packaging/java/pack.sh target/dist --notices "target/$name-x86_64-linux/THIRD-PARTY-NOTICES" \
-            "x86_64=target/$name-x86_64-linux/bin/ottla" "aarch64=target/$name-aarch64-linux/bin/ottla"
+            x86_64=target/x86_64 aarch64=target/aarch64
       - uses: actions/upload-artifact@v4
         with:
           name: jar

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
+use self::staging::Staging;
 use crate::install::{command, need};
 use crate::musl;
 use crate::process::{quietly, target};
@@ -63,20 +64,21 @@ fn write_archives(args: &Args) -> Fallible<Vec<PathBuf>> {
     need(&["javac", "mvn"], &["default-jdk-headless", "maven"])?;
     let notices = quietly(command("sh", &["packaging/third-party-notices.sh"]))?;
     // The packing tools run in other directories.
-    let binary = std::path::absolute(args.binary.clone().map_or_else(build_stripped, Ok)?)?;
+    let binary = std::path::absolute(args.binary.clone().map_or_else(musl::build, Ok)?)?;
     let out = target().join("dist");
-    let mut archives = Vec::new();
-    for build in [tarball::build, debian::build, wheel::build, jar::build] {
-        archives.push(build(&binary, &notices, &out)?);
-    }
+    let mut archives =
+        vec![tarball::build(&binary, &notices, &out)?, debian::build(&binary, &notices, &out)?];
+    // A server needs its symbols for backtraces and profiles. The packages for tests are downloaded often, so they omit them.
+    let staging = Staging::new(out.join("stripped"))?;
+    let stripped = strip(&binary, &staging.0)?;
+    archives.extend([wheel::build(&stripped, &notices, &out)?, jar::build(&stripped, &notices, &out)?]);
     write_checksums(&archives, &out)?;
     Ok(archives)
 }
 
-/// The profile's `strip` setting would have no effect, because an override for a package resets it.
-fn build_stripped() -> Fallible<PathBuf> {
-    let binary = musl::build()?;
-    let stripped = binary.with_extension("stripped");
+fn strip(binary: &Path, directory: &Path) -> Fallible<PathBuf> {
+    fs::create_dir_all(directory)?;
+    let stripped = directory.join("ottla");
     let mut strip = command("strip", &["-o"]);
     strip.arg(&stripped).arg(binary);
     quietly(strip)?;
