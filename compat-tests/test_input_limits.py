@@ -34,7 +34,7 @@ FIELD = 256 * KIB
 # The lowest socket.request.max.bytes that leaves every other limit within reach. The default would allow six times the memory.
 FRAME = MIRROR_JSON + KIB
 CONTROLLER_FRAME, RAFT_KEYS = 64 * MIB, range(10000, 10004)
-# The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/limitations.md lists them.
+# The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/schema-formats.md has their measured use.
 MISSES = {
     **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references", "large-reference"]},
     "protobuf-descriptor": 85, "protobuf-descriptor-compared": 105, "protobuf-small-messages-compared": 120, "protobuf-names-compared": 130,
