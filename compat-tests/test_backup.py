@@ -182,6 +182,12 @@ def test_records_that_were_deleted_before_the_backup_fail_it(site: Site, topic, 
     assert store.create(site, f"--topics {events}")["lost_offsets"] == 0
 
 
+def test_a_dot_in_a_restored_name_is_no_wildcard(site: Site, topic, store: Store) -> None:
+    dotted, sibling = topic(suffix=".v1"), topic(suffix="-v1")
+    store.create(site, f"--topics {dotted},{sibling}")
+    assert store.restore(site, f"--topics {dotted} --rename {dotted}={sibling}-copy")["restored"]["topics"] == [f"{sibling}-copy"]
+
+
 def test_a_backup_goes_on_without_a_named_topic(site: Site, topic, store: Store) -> None:
     kept, deleted = topic(), topic(suffix="-deleted")
     site.run(f"backup create {store} --topics {kept},misspelled", status=1)
@@ -284,6 +290,23 @@ def test_a_group_with_members_keeps_its_offsets(site: Site, new_site: NewSite, t
     member.close()
     store.restore(target)
     assert committed(target, "busy", events) == {0: 2}
+
+
+def test_a_paused_mirror_holds_only_its_own_groups_after_a_restart(site: Site, new_site: NewSite, topic, store: Store) -> None:
+    events, standby = topic(), new_site("standby")
+    site.write(events, 0, 1)
+    site.commit("remote", events, 1)
+    standby.run(f"mirror create old --source {site.bootstrap} --topics {events}")
+    until("the group is copied", lambda: committed(standby, "remote", events))
+    standby.run("topics create orders")
+    standby.write("orders", 0, 1)
+    standby.commit("local", "orders", 1)
+    store.create(standby)
+    standby.run("mirror pause old")
+    standby.nodes[0].stop()
+    standby.nodes[0].start()
+    restored = store.restore(standby, f"--rename orders=orders-drill,{events}=events-drill")["restored"]
+    assert (restored["groups"], list(restored["unchanged_groups"])) == (["local"], ["remote"])
 
 
 def test_schemas_keep_their_ids_and_a_collision_changes_nothing(new_site: NewSite, store: Store) -> None:

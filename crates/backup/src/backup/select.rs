@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::format::{Manifest, PointId, TopicPoint, time_text};
 use super::schemas::TOPIC as SCHEMAS_TOPIC;
 use super::{BackupError, BackupStore};
-use crate::schema::mirror::NameMatcher;
+use crate::schema::mirror::{NameMatcher, is_internal_topic};
 use crate::types::Ms;
 
 /// [`last_point_with`] reads this many of the newest points of a series one by one, and samples the older ones at this many places.
@@ -29,6 +29,11 @@ impl Selection {
             (manifest, &manifest.topics[topic])
         })
     }
+}
+
+/// True if a series with this selection has the topic. Unlike a mirror, it needs no pattern for names such as `__debezium-heartbeat`.
+pub(super) fn selects(selection: &NameMatcher, name: &str) -> bool {
+    selection.matches(name) && !is_internal_topic(name)
 }
 
 /// The last points at or before `at`. It fails if one that may decide a topic is unreadable, because an older one would silently lose
@@ -69,7 +74,7 @@ pub(super) async fn select_among(
         let mut decides = newer.is_empty();
         for (position, topic) in manifest.topics.iter().enumerate().filter(|it| it.1.name != SCHEMAS_TOPIC) {
             let name = topic.name.as_str();
-            match newer.iter_mut().find(|it| it.1.selects_topic(name) || it.0.topic(name).is_some()) {
+            match newer.iter_mut().find(|it| selects(&it.1, name) || it.0.topic(name).is_some()) {
                 Some((.., newer_decides)) => *newer_decides = true,
                 None => {
                     topics.push((id, position));

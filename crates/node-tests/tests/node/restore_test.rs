@@ -348,11 +348,29 @@ fn a_drill_on_a_standby_leaves_its_groups_at_the_source() {
         let drill = RestoreOptions { renames: props(&[("a", "drill")]), ..only("a") };
         let (_, report) = vault.restore(target, drill.clone()).await.unwrap();
         assert_eq!((report.topics.len(), committed(target, "drill").await), (1, None));
+        assert!(
+            report.skipped_groups.is_empty() && report.unchanged_groups["g"].contains("a mirror holds it")
+        );
         vault
             .restore(target, RestoreOptions { reset_groups: ["g".to_owned()].into(), ..drill })
             .await
             .unwrap();
         assert_eq!(committed(target, "drill").await, Some(3));
+    });
+}
+
+#[test]
+fn a_cluster_without_groups_may_recreate_all_its_topics() {
+    with_clusters(1, async |net, source, _| {
+        source.create("b", &[]).await;
+        let mut vault = Vault::new(net, source);
+        vault.add_point().await;
+        for topic in ["a", "b"] {
+            topics::delete(&source.admin, topic).await.unwrap();
+            source.create(topic, &[]).await;
+        }
+        assert!(vault.add_point().await.warnings[0].contains("none of the topic ids"));
+        assert_eq!(vault.add_point().await.warnings.len(), 0);
     });
 }
 

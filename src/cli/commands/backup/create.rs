@@ -23,7 +23,7 @@ use crate::types::Ms;
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
 /// A failed point is tried again after this time, if the interval is longer.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
-const PRINTED_GAPS_MAX: usize = 20;
+const PRINTED_TOPICS_MAX: usize = 20;
 
 #[derive(clap::Args)]
 pub(super) struct CreateArgs {
@@ -106,16 +106,29 @@ impl Created<'_> {
     }
 }
 
-pub(super) fn gap_lines<'a>(mut gaps: impl Iterator<Item = &'a Gap>) -> Vec<String> {
-    let line = |Gap { topic, partition, from, to, cause, .. }: &Gap| {
+/// One line for each topic.
+pub(super) fn gap_lines<'a>(gaps: impl Iterator<Item = &'a Gap>) -> Vec<String> {
+    let line = |gaps: &[&Gap]| {
+        let Gap { topic, partition, from, to, cause, .. } = gaps[0];
+        let others = if gaps.len() > 1 {
+            format!(", and that topic has {}", counted(gaps.len() - 1, "more gap"))
+        } else {
+            String::new()
+        };
         format!(
-            "Offsets {from} to {} of {topic}-{partition} are missing: {}",
+            "Offsets {from} to {} of {topic}-{partition} are missing{others}: {}",
             to - 1,
             cause.trim_end_matches('.')
         )
     };
-    let mut lines: Vec<_> = gaps.by_ref().take(PRINTED_GAPS_MAX).map(line).collect();
-    lines.extend(Some(gaps.count()).filter(|it| *it > 0).map(|it| format!("There are {it} more gaps")));
+    let gaps = Vec::from_iter(gaps);
+    let mut topics = gaps.chunk_by(|one, next| one.topic == next.topic);
+    let mut lines: Vec<_> = topics.by_ref().take(PRINTED_TOPICS_MAX).map(line).collect();
+    lines.extend(
+        Some(topics.count())
+            .filter(|it| *it > 0)
+            .map(|it| format!("There are gaps in {}", counted(it, "more topic"))),
+    );
     lines
 }
 
@@ -165,7 +178,10 @@ async fn once(
     let mut created = Created::new(&point);
     created.pruned = pruned.as_ref().ok().and_then(Option::as_ref);
     point.warnings.iter().for_each(|it| cx.out.warn_once(it));
-    created.pruned.inspect(|it| inspect::warn_of_old_selections(cx.out, it, false));
+    created
+        .pruned
+        .and_then(|it| inspect::old_selections_warning(it, false))
+        .inspect(|it| cx.out.warn_once(it));
     cx.out.result(&created, |out| {
         out.line(&created.summary());
         created.pruned.inspect(|it| out.line(&inspect::pruned(it)));
@@ -301,6 +317,10 @@ async fn prune_hourly(store: &BackupStore, keep: Option<Ms>, metrics: &Metrics, 
         let report =
             prune(store, PruneOptions { keep_ms, ..PruneOptions::default() }, &Progress::default()).await;
         let report = report.map_err(failure).inspect(|it| tracing::info!("{}", inspect::pruned(it)));
+        if let Some(warning) = report.as_ref().ok().and_then(|it| inspect::old_selections_warning(it, false))
+        {
+            tracing::warn!("{}", escaped(&warning));
+        }
         if let Err(error) = report.and_then(|it| inspect::check_deletions(&it)) {
             metrics.counts.lock().prune_failures += 1;
             tracing::warn!("Failed to prune the backup: {}", escaped(&error.to_string()));

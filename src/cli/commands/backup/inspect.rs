@@ -143,24 +143,21 @@ pub(super) async fn prune(
     cx.out.confirm(confirmation, &question)?;
     let progress = Progress::default();
     let report = watched(cx.out, &progress, prune::prune(store, options, &progress)).await?;
-    warn_of_old_selections(cx.out, &report, options.drops_old_selections);
+    old_selections_warning(&report, options.drops_old_selections).inspect(|it| cx.out.warn_once(it));
     cx.out.result(&report, |out| out.line(&pruned(&report)));
     check_deletions(&report)
 }
 
-pub(super) fn warn_of_old_selections(out: &Output, report: &PruneReport, are_dropped: bool) {
-    if report.old_selection_topics.is_empty() {
-        return;
-    }
-    let topics = report.old_selection_topics.join(", ");
-    out.warn_once(&if are_dropped {
+pub(super) fn old_selections_warning(report: &PruneReport, are_dropped: bool) -> Option<String> {
+    let topics = Some(report.old_selection_topics.join(", ")).filter(|it| !it.is_empty())?;
+    Some(if are_dropped {
         format!("This leaves no recent point for these topics of other selections: {topics}")
     } else {
         format!(
             "Points that are older than --keep stay, because no newer selection has these topics: {topics}. If they need no backup, prune \
              with --drop-old-selections"
         )
-    });
+    })
 }
 
 pub(super) fn pruned(report: &PruneReport) -> String {

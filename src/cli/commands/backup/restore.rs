@@ -13,10 +13,11 @@ use crate::backup::restore::{self, RestoreOptions, RestorePlan, RestoreReport};
 use crate::backup::schemas::SchemaPlan;
 use crate::cli::commands::output::{Confirmation, Output};
 use crate::cli::commands::{Context, values};
+use crate::schema::mirror::NameFilter;
 use crate::telemetry::text::counted;
 use crate::types::CollectBTree;
 
-const NAMED_VERSIONS_MAX: usize = 10;
+const NAMED_MAX: usize = 10;
 
 #[derive(clap::Args)]
 pub(super) struct RestoreArgs {
@@ -93,10 +94,22 @@ fn renames(flags: &[String]) -> Result<BTreeMap<String, String>, AdminError> {
     Ok(renames)
 }
 
+/// A pattern that reads as a topic name means that topic, so `orders.v1` does not also restore `orders-v1`.
+fn with_literal_dots(mut filter: NameFilter) -> NameFilter {
+    let is_name = |it: &&mut String| it.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
+    filter
+        .include
+        .iter_mut()
+        .chain(&mut filter.exclude)
+        .filter(is_name)
+        .for_each(|it| *it = it.replace('.', r"\."));
+    filter
+}
+
 pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), AdminError> {
     let options = RestoreOptions {
         at: time(cx, args.at.as_deref())?,
-        topics: args.topics.filter()?,
+        topics: with_literal_dots(args.topics.filter()?),
         renames: renames(&args.rename)?,
         configs: values::settings(cx.out, &args.config)?.into_iter().collect_btree(),
         replication_factor: args.replication_factor,
@@ -176,7 +189,7 @@ impl Restored<'_> {
         if let SchemaPlan::Import(import) = self.schemas
             && let deleted @ [_, ..] = import.changes.deleted.as_slice()
         {
-            let named = deleted.iter().take(NAMED_VERSIONS_MAX);
+            let named = deleted.iter().take(NAMED_MAX);
             let named: Vec<_> =
                 named.map(|it| format!("version {} of {} (id {})", it.version, it.subject, it.id)).collect();
             out.warn_once(&format!(
@@ -202,7 +215,9 @@ impl Restored<'_> {
         });
         out.table(&["TOPIC", "SOURCE", "POINT", "PARTITIONS", "REPLICAS", "SIZE", "STATUS"], rows);
         if !self.groups.is_empty() {
-            out.line(&format!("Groups: {}", self.groups.join(", ")));
+            let (named, others) = self.groups.split_at(self.groups.len().min(NAMED_MAX));
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            out.line(&format!("Groups: {}{more}", named.join(", ")));
         }
         if let SchemaPlan::Import(import) = self.schemas {
             let (versions, configs) = (import.changes.versions.len(), import.changes.configs.len());

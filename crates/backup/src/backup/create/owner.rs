@@ -36,35 +36,34 @@ impl Owner {
         }
     }
 
+    /// A cluster that is rebuilt from the same files has the same cluster id, but other topic ids. An operator can recreate every topic but
+    /// the offsets topic, so without that topic's id the result is only a warning.
     pub(super) fn check(
         &self,
         layout: &Layout,
         selection: &TopicSelection,
         url: &str,
-    ) -> Result<(), BackupError> {
-        let why = if self.cluster_id != layout.cluster_id {
+    ) -> Result<Option<String>, BackupError> {
+        let rejected = |why: String| Err(BackupError::Rejected(format!("{why}. Use another URL for it")));
+        if self.cluster_id != layout.cluster_id {
             let (owner, other) = (escaped(&self.cluster_id), escaped(&layout.cluster_id));
-            format!("{url} is a backup of cluster {owner}, and this is cluster {other}")
-        } else if self.is_rebuilt(layout, selection) {
-            format!(
-                "The cluster has none of the topic ids of the last point at {url}, as if it was rebuilt with the same cluster id"
-            )
-        } else {
-            return Ok(());
-        };
-        Err(BackupError::Rejected(format!("{why}. Use another URL for it")))
-    }
-
-    /// A cluster that is rebuilt from the same files has the same cluster id, but other topic ids.
-    fn is_rebuilt(&self, layout: &Layout, selection: &TopicSelection) -> bool {
-        // The user of another series may be allowed to describe more.
+            return rejected(format!("{url} is a backup of cluster {owner}, and this is cluster {other}"));
+        }
+        let topics = Vec::from_iter(self.topic_ids.iter().filter(|(name, _)| selection.includes(name)));
+        let has_survivor =
+            topics.iter().any(|(name, id)| layout.topics.get(*name).is_some_and(|it| it.id == Some(**id)));
+        if has_survivor || self.offsets_topic_id.is_some_and(|id| layout.offsets_topic_id() == Some(id)) {
+            return Ok(None);
+        }
+        let why = format!(
+            "The cluster has none of the topic ids of the last point at {url}, as if it was rebuilt with the same cluster id"
+        );
+        // The offsets topic may be hidden from this user, and not from the user of another series.
         let is_comparable =
             self.series == series_of(&selection.filter) || layout.offsets_topic_id().is_some();
-        let offsets_topic_id = self.offsets_topic_id.filter(|_| is_comparable);
-        let mut topics = self.topic_ids.iter().filter(|(name, _)| selection.includes(name));
-        // An operator may recreate the only topic of a backup, but not the offsets topic.
-        (offsets_topic_id.is_some() || topics.clone().count() > 1)
-            && offsets_topic_id.is_none_or(|id| layout.offsets_topic_id() != Some(id))
-            && topics.all(|(name, id)| layout.topics.get(name).is_none_or(|it| it.id != Some(*id)))
+        if self.offsets_topic_id.is_some() && (is_comparable || topics.len() > 1) {
+            return rejected(why);
+        }
+        Ok((topics.len() > 1).then(|| format!("{why}. If it was, restore an earlier point with --at")))
     }
 }

@@ -145,8 +145,8 @@ impl<'a> Run<'a> {
         self.copy.uploads.flush().await?;
         self.progress.begin("Reading offsets", 0);
         let mut cut = Box::pin(Cut::take(self.client, self.selection, &self.known_groups)).await?;
-        let missing_topic = self.check(&cut)?;
-        cut.warnings.extend(missing_topic.map(|why| format!("{why}.")));
+        let warnings = self.check(&cut)?;
+        cut.warnings.extend(warnings.into_iter().flatten().map(|why| format!("{why}.")));
         let cut = &*last_cut.insert(cut);
         self.aim_at(cut);
         patience.note_backlog(self.copy.streams.iter().fold(0, |sum, it| sum.saturating_add(it.backlog())));
@@ -168,13 +168,10 @@ impl<'a> Run<'a> {
         self.write(cut, Some(&markers)).await.map(Some)
     }
 
-    /// Rejects a cut that is not what the operator means. It returns a warning if a series goes on without a named topic.
-    fn check(&mut self, cut: &Cut) -> Result<Option<String>, BackupError> {
-        self.owner.get_or_insert_with(|| Owner::first(&cut.layout)).check(
-            &cut.layout,
-            self.selection,
-            self.store.url(),
-        )?;
+    /// Rejects a cut that is not what the operator means. Returns warnings, as when a series goes on without a named topic.
+    fn check(&mut self, cut: &Cut) -> Result<[Option<String>; 2], BackupError> {
+        let owner = self.owner.get_or_insert_with(|| Owner::first(&cut.layout));
+        let doubt = owner.check(&cut.layout, self.selection, self.store.url())?;
         let missing =
             self.selection.find_missing(&Vec::from_iter(cut.layout.topics.keys().map(String::as_str)));
         if !cut.topics.iter().any(|it| self.selection.selects(&it.point.name)) {
@@ -183,7 +180,7 @@ impl<'a> Run<'a> {
         }
         match missing {
             Some(why) if self.is_new_series => Err(BackupError::Rejected(why)),
-            other => Ok(other),
+            missing => Ok([doubt, missing]),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Which topics a point has, and whether that is what the operator asked for. Pure.
 
+use crate::backup::select::selects;
 use crate::backup::{BackupError, schemas};
 use crate::schema::mirror::{NameFilter, NameMatcher, is_internal_topic};
 
@@ -16,7 +17,7 @@ impl TopicSelection {
 
     /// True if the operator has selected the topic.
     pub(super) fn selects(&self, name: &str) -> bool {
-        self.matcher.selects_topic(name)
+        selects(&self.matcher, name)
     }
 
     /// Records cannot be read without their schemas, so every series has those.
@@ -60,6 +61,7 @@ mod tests {
     #[test]
     fn every_selection_has_the_schemas_and_no_internal_topic() {
         assert!(selection(&["orders"]).includes("_schemas") && !selection(&["orders"]).selects("_schemas"));
+        assert!(selection(&[]).includes("__debezium-heartbeat.shop"));
         assert!(
             !selection(&[]).includes("__consumer_offsets")
                 && !selection(&["__.*"]).includes("__transaction_state")

@@ -28,6 +28,7 @@ type Offsets<'a> = Vec<(Topic<'a>, &'a BTreeMap<PartitionIndex, GroupOffset>)>;
 enum Outcome {
     Set,
     Unchanged,
+    HeldByMirror,
     /// The group has committed other offsets. On a new topic, it did so before it got those of the point.
     HasOthers {
         is_on_new_topic: bool,
@@ -73,16 +74,27 @@ pub(super) async fn restore(
     for part in groups.chunks(CONCURRENT_GROUPS) {
         let mut calls = Vec::new();
         for (group, offsets) in part {
-            let is_reset = plan.reset_groups.contains(*group);
-            calls.push(retrying(client, move || set_missing(client, group, offsets, is_reset)));
+            let (is_reset, is_held) = (plan.reset_groups.contains(*group), plan.held_groups.contains(*group));
+            calls.push(retrying(client, move || async move {
+                if is_held {
+                    Ok(Outcome::HeldByMirror)
+                } else {
+                    set_missing(client, group, offsets, is_reset).await
+                }
+            }));
         }
         for ((group, offsets), outcome) in part.iter().zip(join_all(calls).await) {
             let remedy = "run the same command with --reset-group and its name";
+            // The group goes on with the original topics, as during a drill.
+            let is_copy = offsets.iter().all(|(it, _)| it.planned.name != it.planned.source);
             let (is_failure, why) = match outcome {
                 Ok(Outcome::Unchanged) => continue,
                 Ok(Outcome::Set) => {
                     report.groups.push((*group).to_owned());
                     continue;
+                }
+                Ok(Outcome::HeldByMirror) => {
+                    (!is_copy, format!("a mirror holds it. To end the hold and set them, {remedy}"))
                 }
                 Ok(Outcome::HasOthers { is_on_new_topic, example }) => (
                     is_on_new_topic,
@@ -91,8 +103,6 @@ pub(super) async fn restore(
                     ),
                 ),
                 Err(AdminError::Kafka(error)) if error.code == ErrorCode::UnknownMemberId => {
-                    // The members read the original topics, as during a drill.
-                    let is_copy = offsets.iter().all(|(it, _)| it.planned.name != it.planned.source);
                     if is_copy && !plan.reset_groups.contains(*group) {
                         (false, "it has members, and its topics are restored under other names".to_owned())
                     } else {
@@ -187,34 +197,35 @@ async fn set_missing(
     })
 }
 
-/// Those of `groups` that a mirror may hold. A commit would end the hold, and the group could then consume in both clusters.
+/// Those of `groups` that a mirror holds. A commit would end the hold, and the group could then consume in both clusters.
 pub(super) async fn held_by_mirrors(
     client: &AdminClient,
     groups: &[String],
-) -> Result<Vec<String>, AdminError> {
+) -> Result<BTreeSet<String>, AdminError> {
     if groups.is_empty() {
-        return Ok(Vec::new());
+        return Ok(BTreeSet::new());
     }
-    let (query, mut held) = (MirrorQuery { mirror: None, topics: Some(Vec::new()) }, BTreeSet::new());
-    for view in retrying(client, || mirrors::describe(client, &query)).await?.mirrors {
-        match view.sync.filter(|it| it.groups_age_ms.is_some()) {
-            Some(sync) => {
-                held.extend(
-                    sync.groups
-                        .into_iter()
-                        .filter(|it| it.location != GroupLocation::Local)
-                        .map(|it| it.group),
-                );
+    let query = &MirrorQuery { mirror: None, topics: Some(Vec::new()) };
+    retrying(client, || async move {
+        let mut held = BTreeSet::new();
+        for view in mirrors::describe(client, query).await?.mirrors {
+            // A mirror that has been switched holds no group.
+            if view.sync.is_none() && view.mirror.new_topics.is_some() {
+                let name = escaped(&view.mirror.name);
+                return Err(AdminError::Unreachable(format!(
+                    "Mirror {name} does not report which groups it holds"
+                )));
             }
-            // A mirror that has not reported its groups may hold any that it selects, until it has been switched.
-            None if view.mirror.new_topics.is_some() => {
-                let matcher = view.mirror.options.groups.compile().map_err(AdminError::Other)?;
-                held.extend(groups.iter().filter(|it| matcher.matches(it)).cloned());
-            }
-            None => {}
+            let reported = view
+                .sync
+                .into_iter()
+                .flat_map(|it| it.groups)
+                .filter(|it| it.location != GroupLocation::Local);
+            held.extend(reported.map(|it| it.group).filter(|it| groups.binary_search(it).is_ok()));
         }
-    }
-    Ok(groups.iter().filter(|it| held.contains(*it)).cloned().collect())
+        Ok(held)
+    })
+    .await
 }
 
 /// Those of `groups` that have members now. It is only a warning, so an error counts as none.

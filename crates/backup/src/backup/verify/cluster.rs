@@ -15,6 +15,7 @@ use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::mirrors::{ClusterLogs, LogRead};
 use crate::admin::topics;
 use crate::backup::format::{Chunk, Manifest, PartitionPoint, StreamId, TopicPoint};
+use crate::backup::select::selects;
 use crate::backup::{BackupError, BackupStore, ChunkReader, Progress, select};
 use crate::config::topic;
 use crate::telemetry::text::escaped;
@@ -84,7 +85,7 @@ pub(super) async fn compare(
         compare_records(store, &logs, manifest, subjects, &mut result, progress).await?;
     }
     for matcher in selection.manifests.iter().filter_map(|it| it.selection.compile().ok()) {
-        for (name, _) in counts.extract_if(.., |name, _| matcher.selects_topic(name)) {
+        for (name, _) in counts.extract_if(.., |name, _| selects(&matcher, name)) {
             result.note(&format!("Topic {name} is selected, but not in the point"));
         }
     }
