@@ -1,4 +1,4 @@
-//! The part of a produce that the forwarder carries out. See `docs/architecture/mirror-forwarding.md`.
+//! The part of a produce that the forwarder carries out. See `docs/architecture/mirror-log.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The work of partition leaders on mirrored topics. See `docs/architecture/mirror-copy.md`.
+//! The work of partition leaders on mirrored topics. See `docs/architecture/mirror-log.md`.
 //!
 //! `cursor`, `deleted_gap`, `tombstones`, `progress`, `session` and `limits` decide, without I/O. For each mirror, `router` creates an `assignment` per
 //! partition, which moves between the `tail`, `backfill` and `lookups` loops of its `source_broker`. Any error drops the assignment, and

@@ -1,7 +1,7 @@
 //! Produces to mirrored topics: rejected, forwarded to the source, or held during a switch.
 //!
 //! Each partition with such produces has a [`queue`], which decides their order and outcome. A mirror's [`route`] finds the source's
-//! leaders, and a [`sender`] for each leader combines the batches of all partitions. See `docs/architecture/mirror-forwarding.md`.
+//! leaders, and a [`sender`] for each leader combines the batches of all partitions. See `docs/architecture/mirror-log.md`.
 
 mod batch;
 mod producers;

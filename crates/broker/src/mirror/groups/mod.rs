@@ -1,4 +1,4 @@
-//! Copies the offsets of consumer groups, and moves groups between the clusters. See `docs/architecture/mirror-groups.md`.
+//! Copies the offsets of consumer groups, and moves groups between the clusters. See `docs/architecture/mirroring.md`.
 //!
 //! The group coordinators store all state and check each write, so a round can be cancelled or repeated at any point.
 

@@ -1,4 +1,4 @@
-//! Compares a mirror's copy with its source. See `docs/architecture/mirror-verification.md`.
+//! Compares a mirror's copy with its source. See `docs/architecture/mirroring.md`.
 //!
 //! Both clusters are read afresh over the Kafka protocol. Of the mirror it uses the operator's settings and the states of its topics and
 //! groups, but no progress that the copier reports, and none of its code. What cannot be read is reported, and never counts as equal.

@@ -1,4 +1,4 @@
-//! The coordinator's part in mirroring a group. See `docs/architecture/mirror-groups.md`.
+//! The coordinator's part in mirroring a group. See `docs/architecture/mirroring.md`.
 //!
 //! Invariants:
 //! * An offset is replaced only while no member owns its partition, and only if no client has committed it since the sender read it.
