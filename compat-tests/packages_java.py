@@ -109,11 +109,11 @@ def maven_test(project: Path, user: User, *options: str) -> list[str]:
 def test_clients_streams_spring_and_the_guide_pass_in_parallel(project: Path, user: User) -> None:
     passed = maven_test(project, user)
     assert set(passed) == {"CachedContextTest", "ClientsTest", "ClusterTest", "ExtensionTest", "OrderListenerTest", "OrdersTest"}
-    assert len(passed) == 23
+    assert len(passed) == 24
 
 
 def test_the_extension_works_with_junit_5(project: Path, user: User) -> None:
-    assert len(maven_test(project, user, "-Djunit-jupiter.version=5.14.5", "-Dtest=ExtensionTest,OrdersTest")) == 6
+    assert len(maven_test(project, user, "-Djunit-jupiter.version=5.14.5", "-Dtest=ExtensionTest,OrdersTest")) == 7
     assert "junit-jupiter-engine-5.14.5.jar" in (project / "target/surefire-reports/TEST-app.ExtensionTest.xml").read_text()
 
 

@@ -241,6 +241,18 @@ def test_a_temporary_directory_with_a_comma_is_rejected(run, tmp_path):
     command.assert_cleaned_up(status=1)
 
 
+@pytest.mark.disks
+def test_a_full_temporary_directory_is_named(run, tmp_path, request):
+    (full := tmp_path / "full").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "tmpfs", full], check=True)
+    request.addfinalizer(lambda: subprocess.run(["umount", "--lazy", full], check=True))
+    (full / "ballast").write_bytes(bytes(4096))
+    (full / "tmp").mkdir()
+    command = run(tmp=full / "tmp")
+    assert "No space left on device" in command.read()["error"]
+    command.assert_cleaned_up(status=1)
+
+
 def test_a_node_that_dies_is_reported(run):
     cluster = run().ready()
     [pid] = node_pids(cluster.tmp)

@@ -4,7 +4,10 @@ use std::error::Error;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    ApiKey, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
+};
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use ottla::testing::Cluster;
 
@@ -22,19 +25,20 @@ fn the_program_runs() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_client_fails_over_to_another_broker() -> Result<()> {
-    let mut kafka = Cluster::start_with(3, &[("auto.create.topics.enable", "false")]);
+async fn the_client_survives_the_loss_of_the_leader() -> Result<()> {
+    let mut kafka = Cluster::start_with(3, &[("num.partitions", "6")]);
     let id = cluster_id(&kafka.bootstrap_servers())?;
 
-    kafka.stop_node(1);
+    let leader = kafka.leader("orders", 0);
+    kafka.kill_node(leader);
+    assert_ne!(kafka.leader("orders", 0), leader);
     assert_eq!(cluster_id(&kafka.bootstrap_servers())?, id);
 
-    kafka.start_node(1);
-    assert_eq!(cluster_id(&kafka.bootstrap_servers())?, id);
+    kafka.start_node(leader);
     Ok(())
 }
 
-/// The code under test. An application would pass `bootstrap_servers` to its Kafka client instead.
+/// The code under test, whose request also creates the topic `orders`. An application would pass `bootstrap_servers` to its Kafka client instead.
 fn cluster_id(bootstrap_servers: &str) -> Result<String> {
     const VERSION: i16 = 4;
     let api = ApiKey::Metadata;
@@ -46,7 +50,8 @@ fn cluster_id(bootstrap_servers: &str) -> Result<String> {
     let mut request = Vec::new();
     let header = RequestHeader::default().with_request_api_key(api as i16).with_request_api_version(VERSION);
     header.encode(&mut request, api.request_header_version(VERSION))?;
-    MetadataRequest::default().encode(&mut request, VERSION)?;
+    let orders = MetadataRequestTopic::default().with_name(Some(TopicName("orders".into())));
+    MetadataRequest::default().with_topics(Some(vec![orders])).encode(&mut request, VERSION)?;
     stream.write_all(&u32::try_from(request.len())?.to_be_bytes())?;
     stream.write_all(&request)?;
 

@@ -151,5 +151,6 @@ def test_a_schema_of_one_node_decodes_a_record_on_another(kafka_cluster, secure)
     schema = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}'
     client, context = ConfluentKafka(kafka_cluster), SerializationContext("orders", MessageField.VALUE)
     client.produce(AvroSerializer(SchemaRegistryClient({"url": kafka_cluster.schema_registry_url, **settings}), schema)({"id": 7}, context))
-    other = SchemaRegistryClient({"url": kafka_cluster.nodes[3].schema_registry_url, **settings})
+    kafka_cluster.kill(1)
+    other = SchemaRegistryClient({"url": kafka_cluster.schema_registry_urls, **settings})
     assert AvroDeserializer(other)(client.consume_one(), context) == {"id": 7}

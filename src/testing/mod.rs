@@ -95,6 +95,40 @@ impl Cluster {
         or_panic(node.and_then(NodeThread::stop));
     }
 
+    /// Ends a node at once and without a controlled shutdown, as a crash of its process would. It keeps its data and its address.
+    ///
+    /// # Panics
+    ///
+    /// If the node is not running, or has failed.
+    #[track_caller]
+    pub fn kill_node(&mut self, id: i32) {
+        let node = self.running.remove(&id).ok_or_else(|| format!("node {id} is not running"));
+        or_panic(node.and_then(|mut node| node.join()));
+    }
+
+    /// Waits until all running nodes name the same running leader of a partition, and returns its ID.
+    ///
+    /// # Panics
+    ///
+    /// If no node is running, or the partition does not exist or has no such leader for two minutes.
+    #[track_caller]
+    pub fn leader(&mut self, topic: &str, partition: i32) -> i32 {
+        let running: Vec<NodeId> = self.running.keys().copied().collect();
+        let otherwise = format!("knows no running leader of {topic}-{partition}");
+        let mut newest = None;
+        // The first pass finds the newest leader epoch, and the second waits until every node has applied it.
+        for id in running.iter().chain(&running) {
+            let (topic, running) = (topic.to_owned(), running.clone());
+            let node = self.running.get_mut(id).expect("it is running");
+            newest = Some(or_panic(node.wait_for(&otherwise, move |node| {
+                let found =
+                    node.image().topics().partition(&topic, partition).map(|it| (it.leader_epoch, it.leader));
+                found.filter(|(_, leader)| found >= newest && running.contains(leader))
+            })));
+        }
+        or_panic(newest.map(|(_, leader)| leader).ok_or_else(|| "no node is running".to_owned()))
+    }
+
     /// Restarts a stopped node, and returns when it serves clients. Its replicas may still be catching up.
     ///
     /// No broker can register while a majority of the controllers is stopped. In that case the call returns immediately, and the call

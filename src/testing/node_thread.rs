@@ -3,7 +3,7 @@
 //! The caller may be inside a tokio runtime, where blocking on another runtime or dropping one panics. It therefore waits only with
 //! the standard library's primitives.
 
-use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -31,14 +31,12 @@ pub(super) struct NodeThread {
     id: NodeId,
     /// Sending starts a graceful shutdown; dropping stops the node immediately.
     shutdown: Option<oneshot::Sender<()>>,
-    checks: mpsc::Sender<ReadinessCheck>,
+    checks: mpsc::Sender<Check>,
     thread: Option<JoinHandle<Result<(), String>>>,
 }
 
-struct ReadinessCheck {
-    brokers: Vec<NodeId>,
-    passed: SyncSender<()>,
-}
+/// Returns true once the node's metadata has what the caller waits for.
+type Check = Box<dyn FnMut(&Node) -> bool + Send>;
 
 impl NodeThread {
     pub(super) fn spawn(id: NodeId, args: StartArgs, env: Env) -> Result<NodeThread, String> {
@@ -54,13 +52,35 @@ impl NodeThread {
 
     /// Waits until the node serves clients and its metadata lists `brokers` as active.
     pub(super) fn wait_for_brokers(&mut self, brokers: &[NodeId]) -> Result<(), String> {
+        let brokers = brokers.to_vec();
+        self.wait_for("is not ready", move |node| {
+            let image = node.image();
+            let is_active = |id: &NodeId| {
+                image.brokers().get(*id).is_some_and(|it| !it.fenced && !it.in_controlled_shutdown)
+            };
+            brokers.iter().all(is_active).then_some(())
+        })
+    }
+
+    /// Polls the node once it serves clients. `otherwise` describes the node after a timeout, which stops it.
+    pub(super) fn wait_for<T: Send + 'static>(
+        &mut self,
+        otherwise: &str,
+        poll: impl Fn(&Node) -> Option<T> + Send + 'static,
+    ) -> Result<T, String> {
         let (passed, result) = sync_channel(1);
-        // If the node has failed, the check is dropped, which disconnects `result`.
-        drop(self.checks.try_send(ReadinessCheck { brokers: brokers.to_vec(), passed }));
-        let Err(error) = result.recv_timeout(TIMEOUT) else { return Ok(()) };
+        // If the node has failed, the check is dropped, which disconnects `result`. The caller may have timed out when it passes.
+        drop(
+            self.checks
+                .try_send(Box::new(move |node| poll(node).map(|it| drop(passed.try_send(it))).is_some())),
+        );
+        let error = match result.recv_timeout(TIMEOUT) {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
         self.join()?;
         Err(match error {
-            RecvTimeoutError::Timeout => format!("node {} is not ready after {TIMEOUT:?}", self.id),
+            RecvTimeoutError::Timeout => format!("node {} {otherwise} after {TIMEOUT:?}", self.id),
             RecvTimeoutError::Disconnected => format!("node {} has failed earlier", self.id),
         })
     }
@@ -74,7 +94,8 @@ impl NodeThread {
         self.join()
     }
 
-    fn join(&mut self) -> Result<(), String> {
+    /// Stops the node without a controlled shutdown, unless that was requested.
+    pub(super) fn join(&mut self) -> Result<(), String> {
         self.shutdown = None;
         let Some(thread) = self.thread.take() else { return Ok(()) };
         let result = thread.join().unwrap_or_else(|_| Err("its thread panicked".to_owned()));
@@ -95,7 +116,7 @@ fn run(
     env: Env,
     args: &StartArgs,
     shutdown: oneshot::Receiver<()>,
-    checks: mpsc::Receiver<ReadinessCheck>,
+    checks: mpsc::Receiver<Check>,
 ) -> Result<(), String> {
     // Variables such as KAFKA_OPTS belong to the application under test.
     let setup = prepare(&env, args, &Environment::new()).map_err(|e| e.to_string())?;
@@ -131,7 +152,7 @@ async fn serve(
     env: &Env,
     setup: &Setup,
     mut shutdown: oneshot::Receiver<()>,
-    checks: mpsc::Receiver<ReadinessCheck>,
+    checks: mpsc::Receiver<Check>,
 ) -> Result<(), String> {
     let node = tokio::select! {
         biased;
@@ -153,15 +174,10 @@ async fn serve(
     }
 }
 
-async fn run_checks(node: &Node, mut checks: mpsc::Receiver<ReadinessCheck>) {
-    let is_active = |id: &NodeId| {
-        node.image().brokers().get(*id).is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
-    };
-    while let Some(check) = checks.recv().await {
-        while !check.brokers.iter().all(is_active) {
+async fn run_checks(node: &Node, mut checks: mpsc::Receiver<Check>) {
+    while let Some(mut check) = checks.recv().await {
+        while !check(node) {
             sleep(METADATA_POLL_INTERVAL).await;
         }
-        // The caller may have timed out.
-        let _ = check.passed.try_send(());
     }
 }

@@ -89,10 +89,15 @@ class Cluster:
 
     @property
     def schema_registry_url(self) -> str:
-        """The schema registry of node 1. `nodes` has those of the others."""
+        """The schema registry of node 1."""
         if self._schema_registry_url is None:
             raise ClusterError("This ottla binary was built without the schema registry")
         return self._schema_registry_url
+
+    @property
+    def schema_registry_urls(self) -> str:
+        """The registries of all nodes, separated by commas, for a client that must survive the loss of a node."""
+        return ",".join(node.schema_registry_url or self.schema_registry_url for node in self.nodes.values())
 
     def stop(self, node: int) -> None:
         """Shuts a node down gracefully. It keeps its data and its addresses."""

@@ -47,8 +47,9 @@ impl Layout {
             topology: Topology { host: "127.0.0.1", broker_ports: Vec::new(), controller_ports: Vec::new() },
             reserved: Vec::new(),
             settings,
-            data_dir: TempDir::with_prefix("ottla-test-")
-                .map_err(|e| format!("cannot create a temporary directory: {e}"))?,
+            data_dir: TempDir::with_prefix("ottla-test-").map_err(|e| {
+                format!("cannot create a temporary directory: {e}. Set TMPDIR to a writable one")
+            })?,
         };
         // log.dirs is a list, so a comma would put data where it is not deleted.
         if layout.data_dir().to_str().is_none_or(|path| path.contains(',')) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::rc::Rc;
@@ -209,8 +209,21 @@ impl Nodes {
         let log = self.log_tail(id, 5);
         match log.lines().last().and_then(|line| line.strip_prefix(EXIT_LINE)) {
             Some(cause) if status.code().is_some() => format!("failed: {cause}"),
-            _ => format!("exited unexpectedly ({status}). Its log ends with:\n{}", log.trim_end()),
+            _ => match self.check_writable() {
+                Ok(()) => format!("exited unexpectedly ({status}). Its log ends with:\n{}", log.trim_end()),
+                Err(error) => {
+                    let directory = self.settings.layout.data_dir().display();
+                    format!(
+                        "exited ({status}), and {directory} is not writable: {error}. Free space there, or set TMPDIR"
+                    )
+                }
+            },
         }
+    }
+
+    /// A node cannot log that the disk with its log is full.
+    fn check_writable(&self) -> io::Result<()> {
+        tempfile::tempfile_in(self.settings.layout.data_dir())?.write_all(&[0; 4096])
     }
 
     /// The last `lines` lines of each node's log, under a heading with the node's state.

@@ -120,7 +120,9 @@ impl<'a> Probe<'a> {
                 return Err(AdminError::Other(format!("none of its replicas {replicas:?} is running")));
             }
             let Some(leader) = partition.leader.filter(|id| self.running.contains(id)) else {
-                return not_yet(format!("none of its replicas {replicas:?} was elected, with ISR {isr:?}"));
+                return not_yet(format!(
+                    "none of its replicas {replicas:?} was elected, with ISR {isr:?}. Those that stopped last may be the only eligible ones"
+                ));
             };
             if views.iter().any(|view| view.as_ref().and_then(|it| it.leader) != Some(leader)) {
                 return not_yet("the nodes name different leaders".to_owned());

@@ -128,6 +128,7 @@ impl ClusterSettings {
         let description = json!({
             "bootstrap_servers": layout.topology.bootstrap_servers(),
             "schema_registry_url": described[0]["schema_registry_url"],
+            "schema_registry_urls": registry_ports.map(|ports| Vec::from_iter(ports.into_iter().map(url)).join(",")),
             "cluster_id": layout.cluster_id,
             "data_dir": layout.data_dir().to_string_lossy(),
             "nodes": described,
@@ -151,7 +152,7 @@ fn check(settings: &Props, args: &TestClusterArgs) -> Result<(), String> {
     }
     // Nobody reads the log of a test that passes.
     if let Some(unknown) = warnings(settings).into_iter().find(|it| it.starts_with("Unknown configuration")) {
-        return Err(unknown);
+        return Err(unknown.replace(" has no effect", ""));
     }
     for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
         let replicas = settings.get(key).and_then(|value| value.trim().parse::<i64>().ok());

@@ -4,6 +4,8 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.fail;
 import static org.junit.platform.engine.discovery.DiscoverySelectors.selectClass;
 
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -122,6 +124,29 @@ class ExtensionTest {
         assertClosed(Shared.SHARED, 1);
         assertClosed(Shared.OWN, 2);
         assertThat(Shared.OWN).doesNotContainAnyElementsOf(Shared.SHARED);
+    }
+
+    @Retention(RetentionPolicy.RUNTIME)
+    @OttlaTest(nodes = 2)
+    @interface TwoNodes {}
+
+    @TwoNodes
+    @OttlaTest(topics = "payments")
+    static class Merged extends SharedBase {
+        @BeforeAll
+        static void before(Cluster kafka) {
+            assertThat(List.of(kafka.leader("orders"), kafka.leader("payments"))).isSubsetOf(1, 2);
+        }
+
+        @Test
+        void hasTwoRegistries(Cluster kafka) {
+            assertThat(kafka.schemaRegistryUrls().split(",")).hasSize(2).contains(kafka.schemaRegistryUrl());
+        }
+    }
+
+    @Test
+    void theAnnotationsOfSupertypesAndMetaAnnotationsAreMerged() {
+        assertThat(failures(Merged.class)).isEmpty();
     }
 
     @ExtendWith(OttlaExtension.class)

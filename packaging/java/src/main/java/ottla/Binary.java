@@ -48,7 +48,7 @@ final class Binary {
             return cached(platform + "/ottla", "ottla-" + new String(digest.readNBytes(32), UTF_8)).toString();
         } catch (IOException e) {
             throw new ClusterException("Cannot extract the ottla binary: " + e.getMessage()
-                    + ". Set XDG_CACHE_HOME to a directory that only you can write to, or set OTTLA_BIN", e);
+                    + ". Set XDG_CACHE_HOME to a directory that only you can write to, and whose parents others cannot change, or set OTTLA_BIN", e);
         }
     }
 

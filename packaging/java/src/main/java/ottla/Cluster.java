@@ -57,6 +57,11 @@ public final class Cluster implements AutoCloseable {
         return (String) description.get("schema_registry_url");
     }
 
+    /** Returns the URLs of all nodes' registries, separated by commas, for a client that must survive the loss of a node. */
+    public String schemaRegistryUrls() {
+        return (String) description.get("schema_registry_urls");
+    }
+
     public String clusterId() {
         return (String) description.get("cluster_id");
     }

@@ -69,7 +69,9 @@ final class ClusterProcess {
 
     ClusterProcess(List<String> command) {
         try {
-            process = new ProcessBuilder(command).start();
+            ProcessBuilder builder = new ProcessBuilder(command);
+            builder.environment().putIfAbsent("TMPDIR", System.getProperty("java.io.tmpdir"));
+            process = builder.start();
         } catch (IOException e) {
             throw new ClusterException("Cannot start ottla (OTTLA_BIN selects the binary): " + e.getMessage(), e);
         }

@@ -1,7 +1,10 @@
 package ottla;
 
+import java.lang.annotation.Annotation;
+import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Field;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Optional;
@@ -13,7 +16,6 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
-import org.junit.platform.commons.support.AnnotationSupport;
 import org.junit.platform.commons.support.HierarchyTraversalMode;
 import org.junit.platform.commons.support.ReflectionSupport;
 import org.opentest4j.TestAbortedException;
@@ -55,8 +57,27 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
         attachLogs(context);
     }
 
-    private static Optional<OttlaTest> annotation(ExtensionContext context) {
-        return AnnotationSupport.findAnnotation(context.getElement(), OttlaTest.class);
+    /** Returns the annotations of a class or a method, with those of supertypes and meta-annotations first. */
+    private static List<OttlaTest> annotations(ExtensionContext context) {
+        List<OttlaTest> found = new ArrayList<>();
+        context.getElement().ifPresent(element -> collect(element, new HashSet<>(), found));
+        return found;
+    }
+
+    private static void collect(AnnotatedElement element, Set<AnnotatedElement> visited, List<OttlaTest> found) {
+        if (element == null || !visited.add(element)) {
+            return;
+        }
+        if (element instanceof Class) {
+            collect(((Class<?>) element).getSuperclass(), visited, found);
+            for (Class<?> implemented : ((Class<?>) element).getInterfaces()) {
+                collect(implemented, visited, found);
+            }
+        }
+        for (Annotation annotation : element.getDeclaredAnnotations()) {
+            collect(annotation.annotationType(), visited, found);
+        }
+        Optional.ofNullable(element.getDeclaredAnnotation(OttlaTest.class)).ifPresent(found::add);
     }
 
     /** Returns the contexts that declare an annotation, from the outermost class to the method. */
@@ -64,7 +85,7 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
         Optional<ExtensionContext> parent = context.getParent();
         List<ExtensionContext> contexts = parent.map(OttlaExtension::annotated).orElseGet(ArrayList::new);
         // An invocation of a parameterised test has the same element as its parent.
-        if (annotation(context).isPresent() && !context.getElement().equals(parent.flatMap(ExtensionContext::getElement))) {
+        if (!annotations(context).isEmpty() && !context.getElement().equals(parent.flatMap(ExtensionContext::getElement))) {
             contexts.add(context);
         }
         return contexts;
@@ -74,7 +95,7 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
     private static Optional<ExtensionContext> owner(ExtensionContext context) {
         return annotated(context).stream()
                 .reduce((outer, inner) -> inner)
-                .filter(innermost -> annotation(innermost).orElseThrow().shared())
+                .filter(innermost -> annotations(innermost).stream().anyMatch(OttlaTest::shared))
                 .or(() -> context.getTestMethod().map(method -> context));
     }
 
@@ -85,8 +106,9 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
 
     private static Cluster.Builder builder(ExtensionContext context) {
         Cluster.Builder builder = Cluster.builder();
-        for (ExtensionContext declaring : annotated(context)) {
-            OttlaTest options = annotation(declaring).orElseThrow();
+        List<OttlaTest> all = new ArrayList<>();
+        annotated(context).forEach(declaring -> all.addAll(annotations(declaring)));
+        for (OttlaTest options : all) {
             builder.topics(options.topics());
             if (options.nodes() != 0) {
                 builder.nodes(options.nodes());

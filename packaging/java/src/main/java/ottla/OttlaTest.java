@@ -12,8 +12,8 @@ import org.junit.jupiter.api.extension.ExtendWith;
  * Gives each test that has a {@link Cluster} parameter a fresh cluster. The test's {@code @BeforeEach} and
  * {@code @AfterEach} methods receive the same one, and a failure of the test includes the end of the brokers' logs.
  *
- * <p>On a method or a {@code @Nested} class, the annotation extends those of the enclosing classes, and its tests do
- * not use their shared cluster.
+ * <p>The annotation extends those of supertypes and meta-annotations. On a method or a {@code @Nested} class, it also
+ * extends those of the enclosing classes, and its tests do not use their shared cluster.
  */
 @Documented
 @Inherited
