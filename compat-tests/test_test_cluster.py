@@ -17,7 +17,7 @@ from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, ConfigResource
 
 from rig import messages, places, wire
 from rig.wait import until
@@ -184,6 +184,13 @@ def test_settings_apply_and_the_variables_of_the_application_do_not(run):
         "default": 4, "two": 2, "__consumer_offsets": 2, "__transaction_state": 1}
     until("the node logs", lambda: "Created topic two" in cluster.call("logs")["logs"])
     assert len(cluster.call("logs", lines=2)["logs"].splitlines()) == 3
+
+
+def test_retention_starts_without_a_delay(run):
+    cluster = run().ready()
+    client = AdminClient({"bootstrap.servers": cluster.info["bootstrap_servers"]})
+    [described] = client.describe_configs([ConfigResource("broker", "1")]).values()
+    assert described.result(60)["log.initial.task.delay.ms"].value == "0"
 
 
 def test_a_wrong_command_gets_an_error_and_the_cluster_continues(run):

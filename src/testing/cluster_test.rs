@@ -180,3 +180,21 @@ fn a_cluster_can_be_shared_between_threads() {
     fn assert_shareable<T: Send + Sync>() {}
     assert_shareable::<Cluster>();
 }
+
+#[test]
+fn a_leader_can_be_killed_repeatedly_until_the_quorum_is_lost() {
+    let mut cluster = Cluster::start_with(3, &[("default.replication.factor", "2")]);
+    produce(&cluster);
+    for _ in 0..4 {
+        let leader = cluster.leader("t", 0);
+        cluster.kill_node(leader);
+        assert_ne!(cluster.leader("t", 0), leader);
+        cluster.start_node(leader);
+    }
+    let leader = cluster.leader("t", 0);
+    cluster.kill_node(leader);
+    let successor = cluster.leader("t", 0);
+    cluster.kill_node(successor);
+    let panic = catch_unwind(AssertUnwindSafe(|| cluster.leader("t", 0))).unwrap_err();
+    assert!(panic.downcast_ref::<String>().unwrap().contains("the controller quorum has no majority"));
+}

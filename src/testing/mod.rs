@@ -19,12 +19,18 @@ mod node_thread;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use self::node_thread::NodeThread;
 use crate::cli::local_cluster::layout::Layout;
 use crate::cli::start::StartArgs;
 use crate::env::{Env, open_files};
 use crate::types::NodeId;
+
+/// A client may still be creating the topic whose leader a test asks for.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One or more brokers with plaintext listeners on free ports of 127.0.0.1.
 ///
@@ -106,25 +112,43 @@ impl Cluster {
         or_panic(node.and_then(|mut node| node.join()));
     }
 
-    /// Waits until all running nodes name the same running leader of a partition, and returns its ID.
+    /// Waits until all running nodes name the same running leader of a partition, and returns its ID. It also waits until the running
+    /// replicas are in the ISR, so that one of them can take over.
     ///
     /// # Panics
     ///
-    /// If no node is running, or the partition does not exist or has no such leader for two minutes.
+    /// If no client has created the topic within ten seconds, or no leader can be elected.
     #[track_caller]
     pub fn leader(&mut self, topic: &str, partition: i32) -> i32 {
         let running: Vec<NodeId> = self.running.keys().copied().collect();
-        let otherwise = format!("knows no running leader of {topic}-{partition}");
-        let mut newest = None;
+        let has_quorum = self.layout.topology.is_quorum(running.iter().copied());
+        let otherwise =
+            format!("knows no running leader of {topic}-{partition} whose ISR has the running replicas");
+        let (mut newest, began) = (None, Instant::now());
         // The first pass finds the newest leader epoch, and the second waits until every node has applied it.
         for id in running.iter().chain(&running) {
             let (topic, running) = (topic.to_owned(), running.clone());
             let node = self.running.get_mut(id).expect("it is running");
-            newest = Some(or_panic(node.wait_for(&otherwise, move |node| {
-                let found =
-                    node.image().topics().partition(&topic, partition).map(|it| (it.leader_epoch, it.leader));
-                found.filter(|(_, leader)| found >= newest && running.contains(leader))
-            })));
+            let found = node.wait_for(&otherwise, move |node| {
+                let image = node.image();
+                let Some(state) = image.topics().partition(&topic, partition) else {
+                    let missing =
+                        format!("{topic}-{partition} does not exist: create the topic with a client");
+                    return (began.elapsed() >= CREATION_TIMEOUT).then_some(Err(missing));
+                };
+                let (found, is_running) =
+                    ((state.leader_epoch, state.leader), running.contains(&state.leader));
+                if !has_quorum {
+                    let none = format!(
+                        "{topic}-{partition} has no running leader, and the controller quorum has no majority"
+                    );
+                    return Some(if is_running { Ok(found) } else { Err(none) });
+                }
+                let is_in_sync =
+                    state.replicas.iter().all(|it| state.isr.contains(it) || !running.contains(it));
+                (is_running && is_in_sync && Some(found) >= newest).then_some(Ok(found))
+            });
+            newest = Some(or_panic(found.flatten()));
         }
         or_panic(newest.map(|(_, leader)| leader).ok_or_else(|| "no node is running".to_owned()))
     }

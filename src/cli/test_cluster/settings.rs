@@ -20,6 +20,8 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
+    // Retention would otherwise not run in the first 30 s, whatever its interval is.
+    ("log.initial.task.delay.ms", "0"),
     // A member learns of a new assignment only through a heartbeat.
     ("group.consumer.assignment.interval.ms", "0"),
     ("group.consumer.heartbeat.interval.ms", "100"),

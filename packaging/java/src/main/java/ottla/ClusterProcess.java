@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.io.ByteArrayOutputStream;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -70,7 +71,10 @@ final class ClusterProcess {
     ClusterProcess(List<String> command) {
         try {
             ProcessBuilder builder = new ProcessBuilder(command);
-            builder.environment().putIfAbsent("TMPDIR", System.getProperty("java.io.tmpdir"));
+            File temporary = new File(System.getProperty("java.io.tmpdir"));
+            if (temporary.isDirectory()) {
+                builder.environment().putIfAbsent("TMPDIR", temporary.getPath());
+            }
             process = builder.start();
         } catch (IOException e) {
             throw new ClusterException("Cannot start ottla (OTTLA_BIN selects the binary): " + e.getMessage(), e);
