@@ -117,11 +117,15 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If no client has created the topic within ten seconds, or no leader can be elected.
+    /// If no client has created the topic within ten seconds, most controllers are down, or no leader can be elected.
     #[track_caller]
     pub fn leader(&mut self, topic: &str, partition: i32) -> i32 {
         let running: Vec<NodeId> = self.running.keys().copied().collect();
-        let has_quorum = self.layout.topology.is_quorum(running.iter().copied());
+        if !self.layout.topology.is_quorum(running.iter().copied()) {
+            return or_panic(Err(format!(
+                "cannot find the leader of {topic}-{partition}: the controller quorum has no majority"
+            )));
+        }
         let otherwise =
             format!("knows no running leader of {topic}-{partition} whose ISR has the running replicas");
         let (mut newest, began) = (None, Instant::now());
@@ -133,16 +137,13 @@ impl Cluster {
                 let image = node.image();
                 let Some(state) = image.topics().partition(&topic, partition) else {
                     let missing =
-                        format!("{topic}-{partition} does not exist: create the topic with a client");
+                        format!("{topic}-{partition} does not exist: create the topic with a client, or raise num.partitions");
                     return (began.elapsed() >= CREATION_TIMEOUT).then_some(Err(missing));
                 };
                 let (found, is_running) =
                     ((state.leader_epoch, state.leader), running.contains(&state.leader));
-                if !has_quorum {
-                    let none = format!(
-                        "{topic}-{partition} has no running leader, and the controller quorum has no majority"
-                    );
-                    return Some(if is_running { Ok(found) } else { Err(none) });
+                if !state.replicas.iter().any(|it| running.contains(it)) {
+                    return Some(Err(format!("no replica of {topic}-{partition} is running: it has {:?}", state.replicas)));
                 }
                 let is_in_sync =
                     state.replicas.iter().all(|it| state.isr.contains(it) || !running.contains(it));
@@ -150,7 +151,7 @@ impl Cluster {
             });
             newest = Some(or_panic(found.flatten()));
         }
-        or_panic(newest.map(|(_, leader)| leader).ok_or_else(|| "no node is running".to_owned()))
+        newest.expect("a quorum has a node").1
     }
 
     /// Restarts a stopped node, and returns when it serves clients. Its replicas may still be catching up.
