@@ -9,13 +9,13 @@ use futures_util::future::join_all;
 use super::cluster::{is_retriable, retrying};
 use super::logs::Topic;
 use super::{PlannedTopic, RestorePlan, RestoreReport, TopicStatus};
-use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target, mirrors};
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::backup::BackupError;
 use crate::backup::format::GroupOffset;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::schema::api::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
-use crate::schema::mirror::{GroupLocation, MirrorQuery};
+use crate::schema::messages::describe_group_activity::DescribeGroupActivityRequest;
 use crate::schema::text;
 use crate::telemetry::text::escaped;
 use crate::types::{CollectBTree, ErrorCode, PartitionIndex, TopicId};
@@ -74,14 +74,8 @@ pub(super) async fn restore(
     for part in groups.chunks(CONCURRENT_GROUPS) {
         let mut calls = Vec::new();
         for (group, offsets) in part {
-            let (is_reset, is_held) = (plan.reset_groups.contains(*group), plan.held_groups.contains(*group));
-            calls.push(retrying(client, move || async move {
-                if is_held {
-                    Ok(Outcome::HeldByMirror)
-                } else {
-                    set_missing(client, group, offsets, is_reset).await
-                }
-            }));
+            let is_reset = plan.reset_groups.contains(*group);
+            calls.push(retrying(client, move || set_missing(client, group, offsets, is_reset)));
         }
         for ((group, offsets), outcome) in part.iter().zip(join_all(calls).await) {
             let remedy = "run the same command with --reset-group and its name";
@@ -185,6 +179,9 @@ async fn set_missing(
     }
     let is_unchanged = topics.is_empty();
     if !is_unchanged {
+        if !is_reset && is_held_by_mirror(client, coordinator, group).await? {
+            return Ok(Outcome::HeldByMirror);
+        }
         let request = OffsetCommitRequest { group_id: text(group).into(), topics, ..Default::default() };
         for topic in client.call(coordinator, 10..=10, &request).await?.topics {
             topic.partitions.iter().try_for_each(|it| KafkaError::check(it.error_code, None))?;
@@ -197,35 +194,21 @@ async fn set_missing(
     })
 }
 
-/// Those of `groups` that a mirror holds. A commit would end the hold, and the group could then consume in both clusters.
-pub(super) async fn held_by_mirrors(
+/// A commit would end a mirror's hold, and the group could then consume in both clusters. Only the group's coordinator knows of the hold
+/// at all times: a mirror that has just started reports no groups.
+async fn is_held_by_mirror(
     client: &AdminClient,
-    groups: &[String],
-) -> Result<BTreeSet<String>, AdminError> {
-    if groups.is_empty() {
-        return Ok(BTreeSet::new());
+    coordinator: Target,
+    group: &str,
+) -> Result<bool, AdminError> {
+    let request = DescribeGroupActivityRequest { group_id: group.to_owned() };
+    let response = Box::pin(client.call_private(coordinator, &request)).await?;
+    if response.error_code == ErrorCode::GroupIdNotFound.code() {
+        return Ok(false);
     }
-    let query = &MirrorQuery { mirror: None, topics: Some(Vec::new()) };
-    retrying(client, || async move {
-        let mut held = BTreeSet::new();
-        for view in mirrors::describe(client, query).await?.mirrors {
-            // A mirror that has been switched holds no group.
-            if view.sync.is_none() && view.mirror.new_topics.is_some() {
-                let name = escaped(&view.mirror.name);
-                return Err(AdminError::Unreachable(format!(
-                    "Mirror {name} does not report which groups it holds"
-                )));
-            }
-            let reported = view
-                .sync
-                .into_iter()
-                .flat_map(|it| it.groups)
-                .filter(|it| it.location != GroupLocation::Local);
-            held.extend(reported.map(|it| it.group).filter(|it| groups.binary_search(it).is_ok()));
-        }
-        Ok(held)
-    })
-    .await
+    KafkaError::check(response.error_code, None)?;
+    // Only an operator's hold has a time.
+    Ok(response.held_since_ms < 0 && !response.held_by.is_empty())
 }
 
 /// Those of `groups` that have members now. It is only a warning, so an error counts as none.

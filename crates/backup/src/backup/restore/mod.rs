@@ -62,8 +62,6 @@ pub struct RestorePlan {
     throttle: Option<u64>,
     #[serde(skip)]
     reset_groups: BTreeSet<String>,
-    #[serde(skip)]
-    held_groups: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize)]

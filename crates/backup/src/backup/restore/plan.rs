@@ -109,12 +109,6 @@ async fn build(
     if let Some(unknown) = options.reset_groups.iter().find(|it| !groups.contains(it)) {
         return rejected(format!("Group {} has no offsets on the topics of this restore", escaped(unknown)));
     }
-    let mut held_groups = Box::pin(groups::held_by_mirrors(client, &groups)).await?;
-    held_groups.retain(|it| !options.reset_groups.contains(it));
-    if !held_groups.is_empty() {
-        let notice = "A mirror holds these groups, so they get no offsets";
-        planner.notices.insert(notice.to_owned(), held_groups.iter().cloned().collect());
-    }
     let active = groups::with_members(client, &groups).await;
     if !active.is_empty() {
         planner.notices.insert(
@@ -140,18 +134,7 @@ async fn build(
         topics.iter().flat_map(|topic| topic.manifest.gaps.iter().filter(|gap| gap.topic == topic.source));
     let gaps = gaps.cloned().collect();
     let (throttle, reset_groups) = (options.throttle, options.reset_groups.clone());
-    Ok(RestorePlan {
-        topics,
-        groups,
-        schemas,
-        acls,
-        quotas,
-        gaps,
-        warnings,
-        throttle,
-        reset_groups,
-        held_groups,
-    })
+    Ok(RestorePlan { topics, groups, schemas, acls, quotas, gaps, warnings, throttle, reset_groups })
 }
 
 impl Planner<'_> {
