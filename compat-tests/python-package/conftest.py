@@ -17,6 +17,13 @@ def pytest_runtest_call(item):
         file.write("".join(listening[int(address.rsplit(":", 1)[1])] + "\n" for address in addresses))
 
 
+def is_stopped(thread):
+    try:
+        return (thread / "stat").read_text().rpartition(") ")[2].startswith("T")
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 @pytest.fixture
 def freeze():
     """Stops the nodes without telling the cluster, so that `leader` keeps waiting for them."""
@@ -26,5 +33,9 @@ def freeze():
         assert len(nodes) == len(cluster.nodes)
         for node in nodes:
             os.kill(int(node), signal.SIGSTOP)
+        # Other threads keep serving until the one that takes the signal is scheduled.
+        threads = [thread for node in nodes for thread in Path(f"/proc/{node}/task").iterdir()]
+        while not all(is_stopped(thread) for thread in threads):
+            os.sched_yield()
 
     return stop_nodes
