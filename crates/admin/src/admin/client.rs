@@ -13,6 +13,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::error::HANDSHAKE_FAILED;
 use super::{Address, AdminError, ClientSettings, KafkaError};
 use crate::client::connector::Connector;
 use crate::client::{CallError, Connection, ConnectionSettings};
@@ -452,7 +453,7 @@ impl AdminClient {
                 ));
             }
             AdminError::Other(format!(
-                "{address} accepted the connection, but the handshake failed ({why}). Check that this is a Kafka listener, and that \
+                "{address} {HANDSHAKE_FAILED} ({why}). Check that this is a Kafka listener, and that \
                  the client settings (--command-config) match its security protocol; this client uses {}. A broker also closes \
                  connections at max.connections.per.ip or connection_creation_rate, or if it has no file descriptors left: check its log",
                 self.protocol.name()

@@ -89,6 +89,13 @@ impl AdminError {
     }
 }
 
+pub(super) const HANDSHAKE_FAILED: &str = "accepted the connection, but the handshake failed";
+
+/// At the start of a command this means wrong client settings. Later it means a broker that has just exited.
+pub fn is_failed_handshake(error: &AdminError) -> bool {
+    matches!(error, AdminError::Other(text) if text.contains(HANDSHAKE_FAILED))
+}
+
 /// Kafka calls these retriable, but for a person at a terminal they mean a wrong name.
 fn is_missing(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use kafka_protocol::protocol::Request;
 use tokio::time::timeout;
 
-use crate::admin::{AdminClient, AdminError, KafkaError, Target};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target, is_failed_handshake};
 use crate::backup::BackupError;
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::{ListOffsetsRequest, TopicName};
@@ -51,7 +51,7 @@ pub(super) fn kafka_error(code: ErrorCode, message: String) -> BackupError {
 pub(super) fn is_transient(error: &BackupError) -> bool {
     match error {
         BackupError::Cluster(AdminError::Kafka(error)) => error.code.is_retriable(),
-        BackupError::Cluster(error) => error.is_retriable(),
+        BackupError::Cluster(error) => error.is_retriable() || is_failed_handshake(error),
         BackupError::Unavailable(_) => true,
         _ => false,
     }

@@ -22,8 +22,9 @@ fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
 fn a_restore_to_each_destination_passes() {
     let mut missing =
         vec!["of another size", "beside the originals", "in place of deleted topics", "aborts a late commit"];
+    // Seed 93 kills a broker during a handshake of the restore.
     // Only every fourth seed delays the end offsets, which a late commit needs.
-    let mut seeds = [run_seed(), 10, 14].into_iter().chain((13..).step_by(4).take(SEEDS_TO_FIND));
+    let mut seeds = [run_seed(), 93, 10, 14].into_iter().chain((13..).step_by(4).take(SEEDS_TO_FIND));
     while !missing.is_empty() {
         let seed = seeds.next().unwrap_or_else(|| panic!("no seed reaches {missing:?}"));
         let outcome = run(seed);
