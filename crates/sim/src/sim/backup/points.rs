@@ -202,6 +202,14 @@ impl World {
 
     /// Checks that records which the source deleted between two points are reported, and as a loss if they had expired.
     fn check_gaps(&self, previous: &Manifest, point: &Manifest, began: Ms) -> Result<(), String> {
+        // A prune deletes the last point of a series once another series has all its topics. The next point then begins a new history.
+        let (requests, keys) = (self.net.store().requests(), (previous.id.key(), point.id.key()));
+        let mut earlier = requests.iter().take_while(|it| !(it.0 == Method::Put && it.1.ends_with(&keys.1)));
+        if self.plan.processes.len() > 1
+            && earlier.any(|it| it.0 == Method::Delete && it.1.ends_with(&keys.0))
+        {
+            return Ok(());
+        }
         let ledger = self.ledger.lock();
         for topic in previous.topics.iter().filter(|old| point.topics.iter().any(|it| it.id == old.id)) {
             for (partition, index) in topic.partitions.iter().zip(0..) {
