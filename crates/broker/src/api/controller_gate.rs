@@ -59,12 +59,15 @@ pub(super) async fn submit(cx: &RequestContext, command: Command, wait: Duration
         return answer.map_err(|error| error.to_api_error());
     }
     let answer = controller.submit_here(command, deadline).await;
-    answer.map_err(|error| {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        error.to_api_error()
-    })
+    answer.map_err(|error| submit_error(cx, &error))
+}
+
+/// The error for a command that this node's controller did not commit. It also tells the connection if that controller is not the active one.
+pub(super) fn submit_error(cx: &RequestContext, error: &ControllerError) -> ApiError {
+    if matches!(error, ControllerError::NotController(_)) {
+        cx.connection.meets_no_controller();
+    }
+    error.to_api_error()
 }
 
 /// Has the controller of this node carry out what another node asks for itself.

@@ -19,9 +19,9 @@ pub(super) use sasl::{SaslAuthenticate, SaslHandshake, begin_raw_message};
 pub(crate) use scram_credentials::{AlterUserScramCredentials, DescribeUserScramCredentials};
 
 use super::RequestContext;
-use super::controller_gate::{DEFAULT_WAIT, deadline_of};
+use super::controller_gate::{DEFAULT_WAIT, deadline_of, submit_error};
 use crate::controller::decide::access::{AccessDecision, AccessFacts};
-use crate::controller::{AccessCommand, ApiError, ControllerError};
+use crate::controller::{AccessCommand, ApiError};
 use crate::types::ErrorCode;
 
 /// Runs `decide` on this node's controller and returns its reply once the records are committed and in effect here.
@@ -31,10 +31,7 @@ async fn submit<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let (command, reply) = AccessCommand::new(decide);
     if let Err(error) = cx.broker.controller.submit_access(command, deadline_of(cx, DEFAULT_WAIT)).await {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        return Err(error.to_api_error());
+        return Err(submit_error(cx, &error));
     }
     cx.until_up_to_date().await;
     reply.await.map_err(|_| ErrorCode::UnknownServerError.into())

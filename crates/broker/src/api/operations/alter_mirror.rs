@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::admin::source_config;
-use crate::api::controller_gate::{deadline_of, require_cluster, wait_of};
+use crate::api::controller_gate::{deadline_of, require_cluster, submit_error, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::{Facts, mirrors};
-use crate::controller::{ApiError, BoundCommand, ControllerError};
+use crate::controller::{ApiError, BoundCommand};
 use crate::schema::messages::mirror::{AlterMirrorRequest, MirrorResponse};
 use crate::schema::metadata::MetadataRecord;
 use crate::schema::mirror::{MirrorChange, MirrorCommand, MirrorCommandResult, TopicAction};
@@ -55,10 +55,7 @@ pub(super) async fn decide<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let (command, reply) = BoundCommand::with_rng(decide);
     if let Err(error) = cx.broker.controller.submit_bound(command, deadline_of(cx, wait)).await {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        return Err(error.to_api_error());
+        return Err(submit_error(cx, &error));
     }
     reply.await.map_err(|_| ErrorCode::UnknownServerError.into())
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::alter_mirror::failed;
-use crate::api::controller_gate::{deadline_of, require_cluster, wait_of};
+use crate::api::controller_gate::{deadline_of, require_cluster, submit_error, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::{Api, On, RequestContext, large_json};
 use crate::balancer::commit_here;
-use crate::controller::{ApiError, ControllerError};
+use crate::controller::ApiError;
 use crate::schema::balance::{BalanceCommand, BalanceCommandResult, BalanceQuery};
 use crate::schema::messages::balance::{
     AlterBalanceRequest, BalanceResponse, CollectLoadRequest, CollectLoadResponse, DescribeBalanceRequest,
@@ -61,12 +61,9 @@ async fn alter(cx: &RequestContext, request: AlterBalanceRequest) -> Result<Bala
     if is_node && !verb.is_empty() {
         require_cluster(cx, Operation::Alter)?;
     }
-    let result = commit_here(&cx.broker.controller, command, deadline).await.map_err(|error| {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        error.to_api_error()
-    })?;
+    let result = commit_here(&cx.broker.controller, command, deadline)
+        .await
+        .map_err(|error| submit_error(cx, &error))?;
     cx.audit_changes(
         result.objectives.iter().map(|it| format!("balancer: {} the goal to {it}", verb.to_lowercase())),
     );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::api::controller_gate::{deadline_of, wait_of};
+use crate::api::controller_gate::{deadline_of, submit_error, wait_of};
 use crate::api::errors::invalid_request;
 use crate::api::forwarding::Forwardable;
 use crate::api::internal_topics::is_internal;
@@ -11,7 +11,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::controller::decide::deletion::{self, DeletedTopicRef};
 use crate::controller::decide::restore::{self, Restore, Restored};
 use crate::controller::decide::topics::invalid_name;
-use crate::controller::{ApiError, BoundCommand, ControllerError};
+use crate::controller::{ApiError, BoundCommand};
 use crate::schema::messages::restore_topic::{
     RETENTION_UNCHANGED, RestoreTopicRequest, RestoreTopicResponse,
 };
@@ -96,10 +96,7 @@ async fn run(cx: &RequestContext, request: &RestoreTopicRequest) -> Result<Resto
     });
     let deadline = deadline_of(cx, request.timeout());
     if let Err(error) = cx.broker.controller.submit_bound(command, deadline).await {
-        if matches!(error, ControllerError::NotController(_)) {
-            cx.connection.meets_no_controller();
-        }
-        let error = error.to_api_error();
+        let error = submit_error(cx, &error);
         // After a timeout the command may still be applied.
         if error.code != ErrorCode::RequestTimedOut {
             refund_restore(cx, partitions);
