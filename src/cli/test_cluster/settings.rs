@@ -152,7 +152,7 @@ fn check(settings: &Props, args: &TestClusterArgs) -> Result<(), String> {
         // The nodes themselves are super users.
         reject_assigned(settings, &["super.users"])?;
     }
-    // Nobody reads the log of a test that passes.
+    // A node only logs a warning, and a test that passes does not show its log.
     if let Some(unknown) = warnings(settings).into_iter().find(|it| it.starts_with("Unknown configuration")) {
         return Err(unknown.replace(" has no effect", ""));
     }

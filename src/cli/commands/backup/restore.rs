@@ -13,7 +13,6 @@ use crate::backup::restore::{self, RestoreOptions, RestorePlan, RestoreReport};
 use crate::backup::schemas::SchemaPlan;
 use crate::cli::commands::output::{Confirmation, Output};
 use crate::cli::commands::{Context, values};
-use crate::schema::mirror::NameFilter;
 use crate::telemetry::text::counted;
 use crate::types::CollectBTree;
 
@@ -94,22 +93,10 @@ fn renames(flags: &[String]) -> Result<BTreeMap<String, String>, AdminError> {
     Ok(renames)
 }
 
-/// A pattern that reads as a topic name means that topic, so `orders.v1` does not also restore `orders-v1`.
-fn with_literal_dots(mut filter: NameFilter) -> NameFilter {
-    let is_name = |it: &&mut String| it.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
-    filter
-        .include
-        .iter_mut()
-        .chain(&mut filter.exclude)
-        .filter(is_name)
-        .for_each(|it| *it = it.replace('.', r"\."));
-    filter
-}
-
 pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), AdminError> {
     let options = RestoreOptions {
         at: time(cx, args.at.as_deref())?,
-        topics: with_literal_dots(args.topics.filter()?),
+        topics: args.topics.filter()?,
         renames: renames(&args.rename)?,
         configs: values::settings(cx.out, &args.config)?.into_iter().collect_btree(),
         replication_factor: args.replication_factor,

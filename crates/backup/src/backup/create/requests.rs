@@ -10,8 +10,9 @@ use futures_util::future::try_join_all;
 use kafka_protocol::protocol::Request;
 use tokio::time::timeout;
 
-use crate::admin::{AdminClient, AdminError, KafkaError, Target, is_failed_handshake};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::backup::BackupError;
+use crate::backup::error::is_retriable;
 use crate::schema::api::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::schema::api::{ListOffsetsRequest, TopicName};
 use crate::schema::text;
@@ -50,8 +51,7 @@ pub(super) fn kafka_error(code: ErrorCode, message: String) -> BackupError {
 /// True if a new cut may succeed.
 pub(super) fn is_transient(error: &BackupError) -> bool {
     match error {
-        BackupError::Cluster(AdminError::Kafka(error)) => error.code.is_retriable(),
-        BackupError::Cluster(error) => error.is_retriable() || is_failed_handshake(error),
+        BackupError::Cluster(error) => is_retriable(error),
         BackupError::Unavailable(_) => true,
         _ => false,
     }

@@ -8,8 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{PlannedTopic, TopicStatus};
 use crate::admin::health::{NodeReport, ReportQuery};
-use crate::admin::{AdminClient, AdminError, KafkaError, Target, is_failed_handshake};
+use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::backup::BackupError;
+use crate::backup::error::is_retriable;
 use crate::schema::api::DescribeClusterRequest;
 use crate::schema::messages::restore::AlterRestoreRequest;
 use crate::schema::mirror::MirrorCommandResult;
@@ -43,13 +44,6 @@ impl Patience {
         self.backoff = BACKOFF_MAX.min(2 * self.backoff);
         true
     }
-}
-
-/// An unknown topic is retriable here, because a broker may not have learned of the new topic yet.
-pub(super) fn is_retriable(error: &AdminError) -> bool {
-    error.is_retriable()
-        || is_failed_handshake(error)
-        || matches!(error, AdminError::Kafka(it) if it.code.is_retriable())
 }
 
 pub(super) async fn retrying<T, F: Future<Output = Result<T, AdminError>>>(

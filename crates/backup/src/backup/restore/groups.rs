@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 
-use super::cluster::{is_retriable, retrying};
+use super::cluster::retrying;
 use super::logs::Topic;
 use super::{PlannedTopic, RestorePlan, RestoreReport, TopicStatus};
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::backup::BackupError;
+use crate::backup::error::is_retriable;
 use crate::backup::format::GroupOffset;
 use crate::schema::api::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use crate::schema::api::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};

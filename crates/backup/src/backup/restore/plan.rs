@@ -9,6 +9,7 @@ use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::has_code;
 use crate::admin::text::duration;
+use crate::backup::error::is_retriable;
 use crate::backup::format::{Manifest, PointId};
 use crate::backup::schemas::{self, SchemaPlan};
 use crate::backup::{BackupError, BackupStore, Selection, last_point_with, needed_bytes, select};
@@ -40,6 +41,10 @@ fn rejected<T>(message: String) -> Result<T, BackupError> {
     Err(BackupError::Rejected(message))
 }
 
+fn reads_as_name(pattern: &str) -> bool {
+    pattern.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
+}
+
 pub fn plan<'a>(
     store: &'a BackupStore,
     client: &'a AdminClient,
@@ -51,8 +56,14 @@ pub fn plan<'a>(
 async fn build(
     store: &BackupStore,
     client: &AdminClient,
-    options: RestoreOptions,
+    mut options: RestoreOptions,
 ) -> Result<RestorePlan, BackupError> {
+    // A pattern that reads as a topic name means that topic, so `orders.v1` does not also restore `orders-v1`.
+    for pattern in options.topics.include.iter_mut().chain(&mut options.topics.exclude) {
+        if reads_as_name(pattern) {
+            *pattern = pattern.replace('.', r"\.");
+        }
+    }
     let matcher =
         options.topics.compile().or_else(|why| rejected(format!("Cannot use the topic filter: {why}")))?;
     for (key, value) in &options.configs {
@@ -79,7 +90,7 @@ async fn build(
     } else if options.schemas && !options.renames.contains_key(schemas::TOPIC) {
         Box::pin(schemas::plan(store, client, &selection)).await.or_else(|error| match &error {
             BackupError::Store(_) | BackupError::Unavailable(_) | BackupError::Rejected(_) => Err(error),
-            BackupError::Cluster(cause) if cluster::is_retriable(cause) => Err(error),
+            BackupError::Cluster(cause) if is_retriable(cause) => Err(error),
             _ => rejected(format!(
                 "Cannot compare the schemas: {}. Pass --no-schemas to restore only the topics",
                 error.to_string().trim_end_matches('.')
@@ -224,10 +235,14 @@ impl Planner<'_> {
         sources: &BTreeMap<String, Arc<Manifest>>,
         at: Option<Ms>,
     ) -> Result<(), BackupError> {
-        let is_literal =
-            |name: &String| name.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
-        let literals: Vec<String> =
-            self.options.topics.include.iter().map(|it| it.replace(r"\.", ".")).filter(is_literal).collect();
+        let literals: Vec<String> = self
+            .options
+            .topics
+            .include
+            .iter()
+            .map(|it| it.replace(r"\.", "."))
+            .filter(|it| reads_as_name(it))
+            .collect();
         for name in literals.iter().chain(self.options.renames.keys()) {
             let is_stored = selection.topics().any(|(_, topic)| topic.name == *name);
             if sources.contains_key(name) || (is_stored && !self.options.renames.contains_key(name)) {

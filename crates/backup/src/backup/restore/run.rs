@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::cluster::{self, Patience, is_retriable};
+use super::cluster::{self, Patience};
 use super::feed::restored_end;
 use super::logs::{self, Position, Topic};
 use super::pass::{Incomplete, PassError, Sender};
 use super::{RestorePlan, RestoreReport, TopicStatus, access, groups, some_of};
 use crate::admin::{AdminClient, AdminError};
+use crate::backup::error::is_retriable;
 use crate::backup::format::PointId;
 use crate::backup::{BackupError, BackupStore, Progress, schemas};
 use crate::env::net::BoxFuture;
