@@ -51,7 +51,9 @@ def test_an_export_keeps_every_name_and_no_secret(ends, kind):
     text = assert_round_trip(cli)
     assert "hunter2" not in text and all(text.count(f'name: "{name}"') == 2 for name in NAMES), text
     exported = json.loads(assert_round_trip(cli, "--json"))
-    assert {section: len(entries) for section, entries in exported.items()} == {"topics": 3, "users": 4, "acls": 4, "quotas": 4}
+    assert {section: len(entries) for section, entries in exported.items()} == {
+        "topics": 3, "users": 4, "acls": 4, "quotas": 4, "groups": 0, "brokerDefaults": 1,
+    }
 
     if kind == "kafka":
         # Kafka does not reveal super.users, so a user without ACLs may still be the one that the brokers log in as.

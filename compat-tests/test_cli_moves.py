@@ -65,6 +65,19 @@ def test_two_dead_brokers_are_drained_and_decommissioned(new_cluster):
     assert cli(node, "consume t --until-end").stdout == "a\nb\n"
 
 
+def test_an_unfinished_move_does_not_count_and_ctrl_c_is_no_server_error(new_cluster, tmp_path):
+    cluster = new_cluster("cli-unfinished", nodes=2, controllers=1)
+    node, file = cluster.node(1), tmp_path / "topics.yaml"
+    create_topics(cluster, "t", assignment=[[1]])
+    cli(node, "produce t", stdin=LARGE)
+    file.write_text("topics: [{name: t, replicationFactor: 2}]")
+    with moving(node, f"apply {file} --throttle 1 --yes") as mover:
+        until("the metadata has the new replica", lambda: replicas(node, "t") == [[1, 2]])
+        for line in ("topics list", "topics list --sizes", "topics describe t"):
+            assert result(node, line)["topics"][0]["replication_factor"] == 1
+        assert "Cannot update topic t: Interrupted" in mover.finish(1, after=signal.SIGINT)
+
+
 def test_a_drain_under_nohup_survives_a_hang_up(new_cluster):
     cluster = new_cluster("cli-nohup", nodes=2, controllers=1)
     node = cluster.node(1)

@@ -161,7 +161,7 @@ monitoring:
 
 # `ottla apply` runs after each install and upgrade if resources is not empty.
 apply:
-  # The file's content: scope, topics, users, acls and quotas.
+  # The file's content: scope, topics, users, acls, quotas, groups and brokerDefaults.
   resources: {}
   # A Secret with the variables that the users' passwordEnv fields name.
   secretName: ""

@@ -9,16 +9,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use self::replication::FactorChanges;
+use super::configs::warn_of_broker_keys;
 use super::moves::MoveArgs;
-use super::output::Confirmation;
+use super::output::{Confirmation, error_info};
 use super::{CommonArgs, Context, acl_args, json, values};
 use crate::admin::apply::{
     ApplyError, Change, Difference, FILE_BYTES_MAX, Manifest, Plan, Planner, Secrets, Sources,
 };
-use crate::admin::items::{ItemResult, item_error};
+use crate::admin::configs::ConfigKind;
 use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError};
-use crate::telemetry::text::counted;
-use crate::types::{ErrorCode, Ms};
+use crate::telemetry::text::{counted, json_value};
+use crate::types::{CollectBTree, ErrorCode, Ms};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -30,6 +31,9 @@ pub(in crate::cli) struct ApplyArgs {
     /// Also delete what the files own and omit
     #[arg(long)]
     prune: bool,
+    /// With --dry-run, exit with status 3 if the cluster differs from the files
+    #[arg(long, requires = "dry_run")]
+    exit_code: bool,
     /// Wait this long for a cluster that is starting, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     wait: Option<Ms>,
@@ -106,19 +110,22 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
     for (at, warning) in &manifest.warnings {
         cx.out.warn_once(&format!("{}: {warning}", sources.place(*at)));
     }
+    warn_of_broker_keys(cx, ConfigKind::Broker, manifest.broker_defaults().collect_btree());
     let (mut client, mut plan, mut factors) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
     if let Some(gap) = sources.gap()
         && let Some(change) = plan.changes.iter().find(|it| it.action == "delete")
     {
-        let (kind, name) = change.subject();
         return Err(AdminError::Usage(format!(
-            "--prune would delete {kind} {name}, but files may be missing: {} is an empty folder or a broken link. \
+            "--prune would delete {change}, but files may be missing: {} is an empty folder or a broken link. \
              Restore or remove it. Nothing was changed",
             gap.display()
         )));
     }
     plan.warnings.iter().for_each(|warning| cx.out.warn_once(warning));
     plan.notes.iter().for_each(|note| cx.out.note(note));
+    if args.exit_code {
+        report_drift(cx, &plan);
+    }
 
     if confirm(cx, args.moves.confirmation, &plan, &factors)? {
         // While the question was open, the SASL session may have expired and the cluster may have changed.
@@ -126,9 +133,8 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
         (client, plan, factors) = plan_when_ready(cx, args, &manifest).await.map_err(located)?;
         let is_confirmed = |change: &Change| confirmed.iter().any(|it| change.is_same_as(it));
         if let Some(change) = plan.changes.iter().find(|it| is_risky(it, &factors) && !is_confirmed(it)) {
-            let (kind, name) = change.subject();
             return Err(AdminError::Other(format!(
-                "The {kind} {name} changed while the question was open. Nothing was changed; run the command again"
+                "The {change} changed while the question was open. Nothing was changed; run the command again"
             )));
         }
     }
@@ -137,25 +143,28 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
     let (mut items, mut has_failed, mut factors) = (Vec::new(), false, Some(factors));
     for change in &plan.changes {
         // The order of the changes protects data and access only if none is left out.
-        let result: ItemResult = if has_failed {
-            Err(KafkaError::new(ErrorCode::OperationNotAttempted, "An earlier change failed"))
+        let result: Result<(), AdminError> = if has_failed {
+            Err(KafkaError::new(ErrorCode::OperationNotAttempted, "An earlier change failed").into())
         } else if dry_run {
             Ok(())
         } else if change.replication_factor().is_some() {
             // The first of these changes carries out all of them.
             match factors.take() {
-                Some(all) => Box::pin(all.execute(cx.out, &client, &args.moves)).await.map_err(item_error),
+                Some(all) => Box::pin(all.execute(cx.out, &client, &args.moves)).await,
                 None => Ok(()),
             }
         } else {
-            change.execute(&client, cx.env).await.map_err(item_error)
+            change.execute(&client, cx.env).await
         };
         has_failed = result.is_err();
+        if has_failed {
+            cx.out.set_failed();
+        }
         let (kind, name) = change.subject();
         match &result {
             _ if cx.out.is_json() => {}
             Ok(()) => lines(change, dry_run).iter().for_each(|line| cx.out.line(line)),
-            Err(why) => cx.out.note(&format!("ottla: Cannot {} {kind} {name}: {why}", change.action)),
+            Err(why) => cx.out.note(&format!("ottla: Cannot {} {change}: {why}", change.action)),
         }
         let differences = change.differences.iter().map(|it| json::AppliedDifference {
             key: &it.key,
@@ -172,7 +181,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
             line: change.at.map(|at| at.line),
             differences: differences.collect(),
         };
-        items.push(cx.out.item(fields, &result));
+        items.push(json_value(&json::Item { fields, error: result.as_ref().err().map(error_info) }));
     }
     cx.out.result(
         &json::Listing { dry_run: Some(dry_run), ..json::Listing::new("changes", &items) },
@@ -183,6 +192,15 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ApplyArgs) -> Result<()
         },
     );
     Ok(())
+}
+
+fn report_drift(cx: &Context<'_>, plan: &Plan) {
+    for change in plan.changes.iter().filter(|it| it.is_unverified()) {
+        cx.out.warn_once(&format!("Cannot compare the secret of {change}, so it does not count as drift"));
+    }
+    if plan.has_drift() {
+        cx.out.set_finding();
+    }
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {
@@ -250,8 +268,7 @@ fn lines(change: &Change, dry_run: bool) -> Vec<String> {
         "delete" => ["Would delete", "Deleted"],
         _ => ["Would set the password of", "Set the password of"],
     };
-    let (kind, name) = change.subject();
-    let mut text = vec![format!("{} {kind} {name}", if dry_run { planned } else { done })];
+    let mut text = vec![format!("{} {change}", if dry_run { planned } else { done })];
     for Difference { key, from, to, data_loss, warning, .. } in &change.differences {
         let to = to.as_deref().unwrap_or("(not set)");
         text.push(if change.action == "create" {

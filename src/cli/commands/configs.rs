@@ -124,7 +124,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
                 _ => ConfigOperation::Set,
             };
             let settings = values::settings(cx.out, settings)?;
-            warn_of_broker_keys(cx, resource, settings.iter().cloned().collect_btree());
+            warn_of_broker_keys(cx, resource.resource().kind, settings.iter().cloned().collect_btree());
             let changes =
                 settings.into_iter().map(|(key, value)| ConfigChange { key, operation, value: Some(value) });
             let changes: Vec<_> = changes.collect();
@@ -135,7 +135,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
         Action::Delete { resource, keys, confirmation } => {
             warn_of_broker_keys(
                 cx,
-                resource,
+                resource.resource().kind,
                 keys.iter().map(|key| (key.clone(), String::new())).collect_btree(),
             );
             let changes = keys.iter().map(|key| ConfigChange {
@@ -170,8 +170,8 @@ async fn warn_of_data_loss(
 }
 
 /// A broker stores any key, because in Kafka it may belong to a plugin. Other resources reject unknown keys.
-fn warn_of_broker_keys(cx: &Context<'_>, resource: &ResourceArgs, mut props: Props) {
-    if resource.resource().kind == ConfigKind::Broker {
+pub(super) fn warn_of_broker_keys(cx: &Context<'_>, kind: ConfigKind, mut props: Props) {
+    if kind == ConfigKind::Broker {
         props.retain(|key, _| {
             // The warnings for these keys depend on the node's file, which is not known here.
             let is_static = broker::PLUGIN_KEYS.iter().any(|it| it.0 == key.as_str())

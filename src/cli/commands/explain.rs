@@ -1,6 +1,5 @@
 //! `ottla explain`.
 
-use std::cell::Cell;
 use std::process::ExitCode;
 
 use super::output::Output;
@@ -14,9 +13,6 @@ use crate::admin::explain::{
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::types::PartitionIndex;
-
-/// The exit status of an answer that has a problem. It differs from that of a command that failed.
-const PROBLEM_STATUS: u8 = 3;
 
 #[derive(clap::Args)]
 #[command(after_help = "The exit status is 3 if the answer has a problem, such as a denied access.")]
@@ -62,14 +58,14 @@ enum Subject {
 }
 
 pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ExplainArgs) -> ExitCode {
-    let has_problem = Cell::new(false);
-    let status = super::run(env, environment, &args.common, async |context| {
+    super::run(env, environment, &args.common, async |context| {
         let explanation = explain(context, &args.subject).await?;
-        has_problem.set(explanation.findings.iter().any(|it| it.severity == Severity::Problem));
+        if explanation.findings.iter().any(|it| it.severity == Severity::Problem) {
+            context.out.set_finding();
+        }
         print(context.out, &explanation);
         Ok(())
-    });
-    if has_problem.get() { ExitCode::from(PROBLEM_STATUS) } else { status }
+    })
 }
 
 async fn explain(context: &Context<'_>, subject: &Subject) -> Result<Explanation, AdminError> {

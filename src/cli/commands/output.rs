@@ -17,6 +17,8 @@ use crate::admin::{AdminError, KafkaError};
 use crate::telemetry::text::{escaped, json_line, json_value};
 
 const USAGE_STATUS: u8 = 2;
+/// The command has worked, and found a problem or drift.
+const FINDING_STATUS: u8 = 3;
 /// How often progress is printed where stderr is not a terminal.
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -35,6 +37,7 @@ pub(in crate::cli) struct Output {
     is_json: bool,
     has_printed_json: Cell<bool>,
     has_failed: Cell<bool>,
+    has_finding: Cell<bool>,
     warnings: RefCell<BTreeSet<String>>,
 }
 
@@ -44,6 +47,7 @@ impl Output {
             is_json,
             has_printed_json: Cell::new(false),
             has_failed: Cell::new(false),
+            has_finding: Cell::new(false),
             warnings: RefCell::default(),
         }
     }
@@ -98,6 +102,11 @@ impl Output {
         self.has_failed.set(true);
     }
 
+    /// Makes the exit status 3, unless the command fails.
+    pub(in crate::cli) fn set_finding(&self) {
+        self.has_finding.set(true);
+    }
+
     /// Returns the `error` field of an item, which is null on success. An error makes the exit status 1.
     pub(in crate::cli) fn item_error(&self, error: Option<&KafkaError>) -> Option<json::ErrorInfo> {
         error.map(|error| {
@@ -140,23 +149,29 @@ impl Output {
 
     /// Reports the error of a command, and returns its exit status.
     pub(in crate::cli) fn finish(&self, result: Result<(), AdminError>) -> ExitCode {
-        let Err(error) = result else { return ExitCode::from(u8::from(self.has_failed.get())) };
-        let code = match &error {
-            AdminError::Kafka(error) => error.code.name(),
-            AdminError::Unreachable(_) | AdminError::Disconnected(_) => "NETWORK_EXCEPTION",
-            AdminError::Usage(_) => "USAGE",
-            AdminError::Other(_) => "FAILED",
+        let error = match result {
+            Err(error) => error,
+            Ok(()) if self.has_failed.get() => return ExitCode::FAILURE,
+            Ok(()) if self.has_finding.get() => return ExitCode::from(FINDING_STATUS),
+            Ok(()) => return ExitCode::SUCCESS,
         };
         if self.is_json && !self.has_printed_json.get() {
-            self.result(
-                &json::Failure { error: json::ErrorInfo { code, message: error.to_string() } },
-                |_| {},
-            );
+            self.result(&json::Failure { error: error_info(&error) }, |_| {});
         } else {
             self.note(&format!("ottla: {error}"));
         }
         if matches!(error, AdminError::Usage(_)) { ExitCode::from(USAGE_STATUS) } else { ExitCode::FAILURE }
     }
+}
+
+pub(super) fn error_info(error: &AdminError) -> json::ErrorInfo {
+    let code = match error {
+        AdminError::Kafka(error) => error.code.name(),
+        AdminError::Unreachable(_) | AdminError::Disconnected(_) => "NETWORK_EXCEPTION",
+        AdminError::Usage(_) => "USAGE",
+        AdminError::Other(_) => "FAILED",
+    };
+    json::ErrorInfo { code, message: error.to_string() }
 }
 
 /// A reader that has gone, as `head` does, is no reason to panic.

@@ -14,7 +14,7 @@ use super::{CommonArgs, Context, json};
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::items::item_error;
 use crate::admin::partition_states::leader_sizes;
-use crate::admin::topics::{self, EARLIEST, LATEST, NewTopic, Topic};
+use crate::admin::topics::{self, EARLIEST, LATEST, MovingReplicas, NewTopic, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError, data_loss, text};
 use crate::config::internal_topics::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
@@ -123,10 +123,11 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
         Action::List { sizes: true, internal, .. } => list_sizes(cx, client, *internal).await?,
         Action::List { internal, .. } => {
             let topics = topics::describe(client, None).await?;
+            let moving = topics::moving_replicas_if_known(client, &topics).await;
             let items: Vec<_> = topics
                 .iter()
                 .filter(|it| *internal || !it.is_internal)
-                .map(|it| json_value(&summary(cx, it)))
+                .map(|it| json_value(&summary(cx, it, &moving)))
                 .collect();
             cx.out.listing("topics", &items, &["name", "partition_count", "replication_factor"]);
         }
@@ -143,13 +144,13 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
     Ok(())
 }
 
-fn summary<'a>(cx: &Context<'_>, topic: &'a Topic) -> json::TopicSummary<'a> {
+fn summary<'a>(cx: &Context<'_>, topic: &'a Topic, moving: &MovingReplicas) -> json::TopicSummary<'a> {
     json::TopicSummary {
         name: &topic.name,
         id: topic.error.is_none().then_some(topic.id.as_str()),
         internal: topic.is_internal,
         partition_count: topic.partitions.len(),
-        replication_factor: topic.replication_factor(),
+        replication_factor: topic.current_replication_factor(moving),
         error: cx.out.item_error(topic.error.as_ref()),
     }
 }
@@ -157,6 +158,7 @@ fn summary<'a>(cx: &Context<'_>, topic: &'a Topic) -> json::TopicSummary<'a> {
 async fn list_sizes(cx: &Context<'_>, client: &AdminClient, internal: bool) -> Result<(), AdminError> {
     let mut topics = topics::describe(client, None).await?;
     topics.retain(|it| internal || !it.is_internal);
+    let moving = topics::moving_replicas_if_known(client, &topics).await;
     let (sizes, failure) = leader_sizes(client, &topics).await;
     if let Some(error) = failure {
         cx.out.warn_once(&format!("Some sizes are unknown: {error}"));
@@ -168,7 +170,7 @@ async fn list_sizes(cx: &Context<'_>, client: &AdminClient, internal: bool) -> R
             .partitions
             .iter()
             .try_fold(0_u64, |sum, it| sum.checked_add(*sizes.get(&(topic.name.clone(), it.index))?));
-        let mut item = json_value(&json::TopicSize { summary: summary(cx, topic), size_bytes });
+        let mut item = json_value(&json::TopicSize { summary: summary(cx, topic, &moving), size_bytes });
         if !cx.out.is_json()
             && let Some(bytes) = item["size_bytes"].as_i64()
         {
@@ -187,6 +189,7 @@ fn topic_name(item: &Value) -> String {
 async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
     let mut topics = topics::describe(client, Some(names).filter(|names| !names.is_empty())).await?;
     topics.retain(|it| !names.is_empty() || !it.is_internal);
+    let moving = topics::moving_replicas_if_known(client, &topics).await;
     let names: Vec<_> = topics.iter().map(|it| it.name.clone()).collect();
     let configs = configs::describe(client, ConfigKind::Topic, &names).await?;
     let led = topics.iter().flat_map(|topic| {
@@ -221,7 +224,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, names: &[String]) -> R
                 .collect_btree::<BTreeMap<_, _>>()
         });
         items.push(json_value(&json::Topic {
-            summary: summary(cx, topic),
+            summary: summary(cx, topic, &moving),
             partitions: partitions.collect(),
             configs: overrides,
         }));

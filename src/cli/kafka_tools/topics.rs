@@ -199,10 +199,7 @@ async fn describe(
     for (topic, configs) in topics.iter().zip(configs) {
         let (configs, name) = (configs?, format!("Topic: {}", topic.name));
         // A replica that is still being added does not make its partition under-replicated.
-        let replication_factor = |it: &PartitionState| {
-            let adding = moving.get(&(topic.name.clone(), it.index)).map_or(&[][..], |sets| &sets[0]);
-            it.replicas.iter().filter(|id| !adding.contains(id)).count()
-        };
+        let replication_factor = |it: &PartitionState| topic.replica_count(it, &moving);
         let overrides = configs.iter().filter(|it| it.source != "DEFAULT_CONFIG");
         let overrides: Vec<_> =
             overrides.map(|it| format!("{}={}", it.key, it.value.as_deref().unwrap_or("null"))).collect();
@@ -211,10 +208,7 @@ async fn describe(
                 &name,
                 &format!("TopicId: {}", topic.id),
                 &format!("PartitionCount: {}", topic.partitions.len()),
-                &format!(
-                    "ReplicationFactor: {}",
-                    topic.partitions.iter().map(replication_factor).min().unwrap_or(0)
-                ),
+                &format!("ReplicationFactor: {}", topic.current_replication_factor(&moving)),
                 &format!("Configs: {}", overrides.join(",")),
             ]);
         }

@@ -100,10 +100,14 @@ fn is_risky(key: &str, change: &ConfigChange) -> bool {
         && consequence(key, None, change.value.as_deref(), None).is_some()
 }
 
-/// The topic key whose default a risky change of a broker sets. The synonyms in other units are not dynamic.
-fn risky_topic_key(change: &ConfigChange) -> Option<&'static str> {
+/// The topic key whose default a broker key sets. The synonyms in other units are not dynamic.
+pub(super) fn topic_key(broker_key: &str) -> Option<&'static str> {
     let mut keys = TOPIC_PROPERTIES.iter().map(|it| it.name);
-    keys.find(|key| broker_synonyms(key).first().is_some_and(|it| change.key == *it) && is_risky(key, change))
+    keys.find(|key| broker_synonyms(key).first().is_some_and(|it| *it == broker_key))
+}
+
+fn risky_topic_key(change: &ConfigChange) -> Option<&'static str> {
+    topic_key(&change.key).filter(|key| is_risky(key, change))
 }
 
 fn topic_losses(entries: &[ConfigEntry], brokers: &[Vec<ConfigEntry>], changes: &[ConfigChange]) -> Losses {

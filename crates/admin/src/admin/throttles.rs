@@ -7,6 +7,7 @@ use super::configs::{self, ConfigKind};
 use super::items::only;
 use super::reassignment::Move;
 use super::{AdminClient, AdminError, KafkaError, Target};
+use crate::config::broker::DYNAMIC_ONLY;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;
 use crate::schema::api::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::schema::api::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
@@ -14,6 +15,11 @@ use crate::schema::text;
 use crate::types::{CollectBTree, ErrorCode, NodeId, TopicName};
 
 const RATE_KEYS: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
+/// True for the topic and broker settings that a reassignment sets and removes. They are not copied to another cluster.
+pub fn is_throttle(key: &str) -> bool {
+    key.ends_with(".replication.throttled.replicas") || DYNAMIC_ONLY.contains(&key)
+}
 
 /// The values of a resource's leader and follower keys. `None` means that the key is not set.
 type Values = [Option<String>; 2];

@@ -1,6 +1,9 @@
 //! Creates, describes, grows and deletes topics, and reads and advances the offsets of their partitions.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::items::{Partition, PartitionResults, at_leaders, has_code, only};
 use super::{AdminClient, AdminError, KafkaError, Target};
@@ -23,6 +26,9 @@ pub const EARLIEST: i64 = -2;
 /// The ListOffsets timestamp, and the DeleteRecords offset, that selects the high watermark.
 pub const LATEST: i64 = -1;
 
+/// The adding and the removing replicas of each reassignment.
+pub type MovingReplicas = BTreeMap<Partition, [Vec<NodeId>; 2]>;
+
 pub struct Topic {
     pub name: String,
     pub id: String,
@@ -32,16 +38,27 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// That of the partition with the fewest replicas.
+    /// For a caller that has not listed the reassignments.
     pub fn replication_factor(&self) -> usize {
-        self.partitions.iter().map(|it| it.replicas.len()).min().unwrap_or(0)
+        self.current_replication_factor(&MovingReplicas::new())
+    }
+
+    /// That of the partition with the fewest replicas. As in Kafka's tools, a replica that is still being added does not count.
+    pub fn current_replication_factor(&self, moving: &MovingReplicas) -> usize {
+        self.partitions.iter().map(|it| self.replica_count(it, moving)).min().unwrap_or(0)
+    }
+
+    /// The replicas of a partition, without those that are still being added.
+    pub fn replica_count(&self, partition: &PartitionState, moving: &MovingReplicas) -> usize {
+        let adding = moving.get(&(self.name.clone(), partition.index)).map_or(&[][..], |[adding, _]| adding);
+        partition.replicas.iter().filter(|id| !adding.contains(id)).count()
     }
 
     /// Each partition's index and its number of replicas once the [`moving_replicas`] have moved. Those must have been listed before
     /// the topic was described, or a move that ends in between would count with both its old and its new replicas.
     pub(super) fn target_replication_factors(
         &self,
-        moving: &BTreeMap<Partition, [Vec<NodeId>; 2]>,
+        moving: &MovingReplicas,
     ) -> impl Iterator<Item = (i32, usize)> {
         self.partitions.iter().map(move |it| {
             let leaving =
@@ -158,9 +175,7 @@ pub const OWN_REASSIGNMENTS_TAG: i32 = 10_000;
 
 /// The replicas that ongoing reassignments add to and remove from partitions. The map is empty if the user may not list them, which
 /// only Kafka and older releases require.
-pub async fn moving_replicas(
-    client: &AdminClient,
-) -> Result<BTreeMap<Partition, [Vec<NodeId>; 2]>, AdminError> {
+pub async fn moving_replicas(client: &AdminClient) -> Result<MovingReplicas, AdminError> {
     let request = ListPartitionReassignmentsRequest::default()
         .with_topics(None)
         .with_timeout_ms(client.timeout_ms())
@@ -179,6 +194,19 @@ pub async fn moving_replicas(
         }
     }
     Ok(moving)
+}
+
+/// The [`moving_replicas`], if any of `topics` has a replica outside its ISR, as a new one is. The map is empty if the controller does
+/// not respond soon, because listing topics must work without it.
+pub async fn moving_replicas_if_known(client: &AdminClient, topics: &[Topic]) -> MovingReplicas {
+    const WAIT: Duration = Duration::from_secs(1);
+    if topics.iter().flat_map(|it| &it.partitions).all(|it| it.isr.len() >= it.replicas.len()) {
+        return MovingReplicas::new();
+    }
+    // A request that is still pending would hold up the later requests of its connection.
+    let sibling = client.sibling();
+    let listed = timeout(WAIT, Box::pin(moving_replicas(&sibling))).await;
+    listed.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 pub async fn create(

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::lockout::{Caller, plan_acls};
 use super::manifest::UserSpec;
-use super::plan::differences;
+use super::settings::differences;
 use super::{ApplyError, Export, Manifest, Plan, Secrets, Sources, export, prune};
 use crate::admin::acls::{Acl, Pattern};
 use crate::admin::quotas::QuotaEntity;
@@ -112,6 +112,8 @@ fn errors_name_the_line_and_no_secret() {
             "1: A user that logs in by certificate",
         ),
         ("topics:\n- name: a\n  description:\n    partitions: 2", "4: Expected a single value"),
+        ("brokerDefaults: {}\n---\nbrokerDefaults: {}", "3: This entry duplicates the one on line 1"),
+        ("scope: {groups: a-*}\ngroups: [{name: b}]", "2: b is outside the scope"),
         ("scope:\ntopics: []", "1: This key needs a value"),
         ("scope:\n  topics:\n", "2: This key needs a value"),
         ("scope: {topics: ['*-a']}", "1: Use a name, or a prefix"),
@@ -134,13 +136,13 @@ fn errors_name_the_line_and_no_secret() {
 fn nesting_and_aliases_are_bounded() {
     let chain = |width: usize| {
         let level = |n: usize| format!("x-{n}: &a{n} [{}]", format!("*a{} ,", n - 1).repeat(width));
-        format!("x-0: &a0 a\n{}", (1..30).map(level).collect::<Vec<_>>().join("\n"))
+        format!("x-0: &a0 a\n{}", (1..70).map(level).collect::<Vec<_>>().join("\n"))
     };
     assert!(error(&chain(10)).contains("expands to more"));
     assert!(error(&chain(1)).contains("levels deep"));
-    assert!(error(&"- ".repeat(30)).contains("levels deep"));
+    assert!(error(&"- ".repeat(70)).contains("levels deep"));
     assert!(error("x-a: &a [*a ]").contains("anchor"));
-    assert!(error(&"a".repeat(40_000)).contains("longer than"));
+    assert!(error(&format!("topics: [{{name: {}}}]", "a".repeat(40_000))).contains("longer than"));
 }
 
 #[test]
@@ -305,6 +307,65 @@ metadata: {name: stated}
 spec:
   authentication: {type: scram-sha-512, password: {valueFrom: {secretKeyRef: {name: own, key: word}}}}
 ";
+
+fn kafka_topic(rest: &str) -> String {
+    format!("apiVersion: kafka.strimzi.io/v1\nkind: KafkaTopic\n{rest}")
+}
+
+#[test]
+fn values_mean_what_they_mean_in_kubernetes() {
+    for (key, written, expected) in [
+        ("retention.ms", "604_800_000", Some("604800000")),
+        ("retention.ms", "604800000.00", Some("604800000")),
+        ("retention.ms", "604.000", Some("604.000")),
+        ("retention.bytes", "-1_0", Some("-10")),
+        ("segment.bytes", "0x4000_0000", Some("1073741824")),
+        ("segment.ms", "0o17", Some("15")),
+        ("segment.ms", "010", Some("8")),
+        ("segment.ms", "'010'", Some("010")),
+        ("segment.ms", "089", Some("089")),
+        ("preallocate", "Yes", Some("true")),
+        ("preallocate", "off", Some("false")),
+        ("compression.type", "no", Some("no")),
+        ("retention.ms", "null", None),
+        ("retention.ms", "!!null ''", None),
+        ("retention.ms", "", None),
+    ] {
+        let text = kafka_topic(&format!(
+            "metadata: {{name: a}}\nspec:\n  topicName: 010\n  partitions: 1_0\n  replicas:\n  config:\n    {key}: {written}"
+        ));
+        let manifest = parse(text.as_bytes()).unwrap();
+        let spec = &manifest.topics.as_ref().unwrap()["010"].1;
+        assert_eq!(spec.partitions.unwrap().1, 10);
+        assert_eq!(spec.config.get(key).map(|it| it.1.as_str()), expected, "{written}");
+        assert_eq!(manifest.warnings.len(), usize::from(written == "010"), "{written}");
+    }
+    let own = parse(b"topics: [{name: a, partitions: 010}]").unwrap().topics.unwrap();
+    assert_eq!(own["a"].1.partitions.unwrap().1, 10);
+    assert!(error("topics: [{name: a, config: {retention.ms: null}}]").contains("needs a value"));
+}
+
+#[test]
+fn an_empty_host_of_a_kafka_user_is_every_host_with_a_warning() {
+    let text = RESOURCES.replace("operation: Read}", "operation: Read, operations: null, host: null}\n    -");
+    let manifest = parse(text.as_bytes()).unwrap();
+    assert!(manifest.acls.unwrap().contains_key(&acl("User:CN=shop", "a")));
+    assert!(manifest.warnings.iter().any(|it| it.1.contains("empty host")));
+}
+
+#[test]
+fn what_surrounds_a_resource_does_not_reject_it() {
+    let (long, deep) = ("a".repeat(200_000), format!("{}{}", "[".repeat(40), "]".repeat(40)));
+    let topic =
+        kafka_topic(&format!("metadata: {{name: a, labels: {{b: c, b: c}}, annotations: {{b: {long}}}}}"));
+    let others = format!(
+        "{{apiVersion: kafka.strimzi.io/v1, kind: KafkaUserList, items: null}}\n---\n\
+         {{apiVersion: v1, kind: ConfigMap, spec: {deep}, data: {{a: \"{long}\\nkind: KafkaTopic\"}}}}"
+    );
+    let manifest = parse(format!("{topic}\n---\n{others}").as_bytes()).unwrap();
+    assert!(manifest.topics.unwrap().contains_key("a") && manifest.wrapped.is_some());
+    assert!(error(&format!("{topic}\nkind: Kafka")).contains("already set"));
+}
 
 #[test]
 fn an_unmanaged_topic_does_not_keep_a_revoked_acl() {

@@ -1,5 +1,7 @@
 //! One change to the cluster: how it is shown, validated and carried out.
 
+use std::fmt;
+
 use super::{ApplyError, Position};
 use crate::admin::acls::{self, Acl, Pattern};
 use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
@@ -29,6 +31,8 @@ pub struct Difference {
     pub data_loss: Option<&'static str>,
     /// Another consequence that needs a confirmation.
     pub warning: Option<&'static str>,
+    /// The new value of a sensitive setting, for which `to` has only a placeholder.
+    pub(super) secret: Option<String>,
     pub(super) at: Option<Position>,
 }
 
@@ -39,12 +43,16 @@ impl Difference {
         to: Option<String>,
         at: Option<Position>,
     ) -> Difference {
-        Difference { key: key.to_owned(), from, to, data_loss: None, warning: None, at }
+        Difference { key: key.to_owned(), from, to, data_loss: None, warning: None, secret: None, at }
     }
 
     pub(super) fn config_change(&self) -> ConfigChange {
         let operation = if self.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete };
-        ConfigChange { key: self.key.clone(), operation, value: self.to.clone() }
+        ConfigChange {
+            key: self.key.clone(),
+            operation,
+            value: self.secret.clone().or_else(|| self.to.clone()),
+        }
     }
 }
 
@@ -52,8 +60,8 @@ pub(super) enum Request {
     CreateTopic(String, NewTopic),
     AddPartitions(String, i32),
     SetReplicationFactor(String, usize),
-    /// The settings are the change's differences.
-    AlterTopic(String),
+    /// The settings are the change's differences. The broker with the empty name stands for the broker defaults.
+    AlterConfigs(ConfigKind, String),
     DeleteTopic {
         name: String,
         id: String,
@@ -63,6 +71,8 @@ pub(super) enum Request {
         mechanism: ScramMechanism,
         iterations: i32,
         password: String,
+        /// False if the user may already have this password.
+        is_different: bool,
     },
     DeleteCredential {
         user: String,
@@ -80,8 +90,10 @@ impl Change {
             Request::CreateTopic(name, _)
             | Request::AddPartitions(name, _)
             | Request::SetReplicationFactor(name, _)
-            | Request::AlterTopic(name)
+            | Request::AlterConfigs(ConfigKind::Topic, name)
             | Request::DeleteTopic { name, .. } => ("topic", name.clone()),
+            Request::AlterConfigs(ConfigKind::Group, name) => ("group-settings", name.clone()),
+            Request::AlterConfigs(..) => ("broker-defaults", String::new()),
             Request::SetCredential { user, mechanism, .. }
             | Request::DeleteCredential { user, mechanism } => {
                 ("user", format!("{user} ({})", mechanism.name()))
@@ -101,6 +113,17 @@ impl Change {
     pub fn replication_factor(&self) -> Option<(&str, usize)> {
         let Request::SetReplicationFactor(topic, factor) = &self.request else { return None };
         Some((topic, *factor))
+    }
+
+    /// True if the change only sets secrets that could not be compared, so that it may change nothing.
+    pub fn is_unverified(&self) -> bool {
+        match &self.request {
+            Request::SetCredential { is_different, .. } => !is_different,
+            Request::AlterConfigs(..) => {
+                self.differences.iter().all(|it| it.secret.is_some() && it.from.is_some())
+            }
+            _ => false,
+        }
     }
 
     pub fn needs_confirmation(&self) -> bool {
@@ -153,16 +176,16 @@ impl Change {
             Request::AddPartitions(name, count) => {
                 topics::add_partitions(client, name, *count, &[], validate_only).await
             }
-            Request::AlterTopic(name) => {
+            Request::AlterConfigs(kind, name) => {
                 let changes: Vec<_> = self.differences.iter().map(Difference::config_change).collect();
-                configs::alter(client, ConfigKind::Topic, name, &changes, validate_only).await
+                configs::alter(client, *kind, name, &changes, validate_only).await
             }
             Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,
             // The remaining requests have no validate-only form.
             _ if validate_only => Ok(()),
             Request::SetReplicationFactor(..) => unreachable!("the caller moves the replicas"),
             Request::DeleteTopic { name, .. } => topics::delete(client, name).await,
-            Request::SetCredential { user, mechanism, iterations, password } => {
+            Request::SetCredential { user, mechanism, iterations, password, .. } => {
                 users::set(client, env, user, *mechanism, *iterations, password).await
             }
             Request::DeleteCredential { user, mechanism } => users::delete(client, user, *mechanism).await,
@@ -170,6 +193,16 @@ impl Change {
                 only(acls::create(client, std::slice::from_ref(acl)).await?)?.map_err(AdminError::Kafka)
             }
             Request::DeleteAcl(acl) => acls::delete(client, acl).await,
+        }
+    }
+}
+
+/// The type and the name of the subject.
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.subject() {
+            (kind, name) if name.is_empty() => f.write_str(kind),
+            (kind, name) => write!(f, "{kind} {name}"),
         }
     }
 }

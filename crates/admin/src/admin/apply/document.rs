@@ -9,9 +9,11 @@ use std::rc::Rc;
 use regex::{Captures, Regex};
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
 
+use super::fields::Warnings;
 use super::{ApplyError, Position};
 
-const DEPTH_MAX: usize = 16;
+/// Strimzi's CustomResourceDefinitions, which often share a folder with its resources, have more than 30 levels.
+const DEPTH_MAX: usize = 64;
 /// The longest string of the Kafka protocol.
 const SCALAR_BYTES_MAX: usize = i16::MAX as usize;
 const EXPANDED_BYTES_MAX: usize = 16 << 20;
@@ -28,7 +30,7 @@ pub(super) struct Node {
 
 enum Value {
     Null,
-    Text(String),
+    Text { text: String, is_quoted: bool },
     List(Vec<Node>),
     Map(Entries),
 }
@@ -41,9 +43,16 @@ impl Node {
         matches!(*self.value, Value::Null)
     }
 
+    /// A value that fits into a request.
     pub(super) fn text(&self) -> Result<&str, ApplyError> {
+        let text = self.long_text()?;
+        check_length(self.at, text).map(|()| text)
+    }
+
+    /// A value of any length, such as an annotation.
+    pub(super) fn long_text(&self) -> Result<&str, ApplyError> {
         match &*self.value {
-            Value::Text(text) => Ok(text.as_str()),
+            Value::Text { text, .. } => Ok(text.as_str()),
             _ => Err(self.at.error("Expected a single value")),
         }
     }
@@ -67,6 +76,51 @@ impl Node {
     pub(super) fn get(&self, key: &str) -> Option<&Node> {
         self.entries().ok()?.get(key).map(|(_, value)| value).filter(|value| !value.is_null())
     }
+
+    /// The node as Kubernetes reads it: a null is absent, and a number with a leading zero is octal. Names keep their spelling.
+    pub(super) fn as_in_kubernetes(&self, warnings: &mut Warnings) -> Node {
+        let value = match &*self.value {
+            Value::Null | Value::Text { is_quoted: true, .. } => return self.clone(),
+            Value::Text { text, .. } => {
+                let digits = text.replace('_', "");
+                let octal =
+                    u64::from_str_radix(&digits, 8).ok().filter(|it| text.starts_with('0') && *it > 7);
+                let Some(number) = octal else { return self.clone() };
+                warnings.push((
+                    self.at,
+                    format!("As in Kubernetes, the leading zero makes this the octal number {number}"),
+                ));
+                Value::Text { text: number.to_string(), is_quoted: false }
+            }
+            Value::List(items) => Value::List(
+                items.iter().filter(|it| !it.is_null()).map(|it| it.as_in_kubernetes(warnings)).collect(),
+            ),
+            Value::Map(entries) => {
+                let mut kept = Entries::new();
+                for (key, (at, value)) in entries {
+                    if !value.is_null() {
+                        let is_name = matches!(key.as_str(), "name" | "topicName" | "key" | "template");
+                        let value = if is_name { value.clone() } else { value.as_in_kubernetes(warnings) };
+                        kept.insert(key.clone(), (*at, value));
+                    } else if key == "host" || key == "type" {
+                        let why = format!(
+                            "As in Strimzi, an empty {key} takes its default. A rule allows access, and from every host"
+                        );
+                        warnings.push((*at, why));
+                    }
+                }
+                Value::Map(kept)
+            }
+        };
+        Node { at: self.at, value: Rc::new(value), height: self.height }
+    }
+}
+
+pub(super) fn check_length(at: Position, text: &str) -> Result<(), ApplyError> {
+    if text.len() > SCALAR_BYTES_MAX {
+        return Err(at.error(format!("The value is longer than {SCALAR_BYTES_MAX} bytes")));
+    }
+    Ok(())
 }
 
 /// The documents of a file, without the empty ones. `expanded_bytes` adds up the size of all files of a run.
@@ -144,21 +198,28 @@ impl Reader<'_> {
                     continue;
                 }
                 Event::Scalar(text, style, anchor, tag) => {
-                    if text.len() > SCALAR_BYTES_MAX {
-                        return Err(at.error(format!("The value is longer than {SCALAR_BYTES_MAX} bytes")));
-                    }
                     self.count(at, depth, text.len())?;
-                    let is_null = style == ScalarStyle::Plain
-                        && tag.is_none()
-                        && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                    (if is_null { Value::Null } else { Value::Text(text.into_owned()) }, anchor, tag)
+                    let is_quoted = tag.as_ref().map_or(style != ScalarStyle::Plain, |it| it.suffix == "str");
+                    let is_null = !is_quoted && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                    (
+                        if is_null {
+                            Value::Null
+                        } else {
+                            Value::Text { text: text.into_owned(), is_quoted }
+                        },
+                        anchor,
+                        tag,
+                    )
                 }
                 Event::SequenceStart(anchor, tag) => (Value::List(self.nodes(depth + 1)?), anchor, tag),
                 Event::MappingStart(anchor, tag) => {
-                    (Value::Map(entries(&self.nodes(depth + 1)?)?), anchor, tag)
+                    // Helm charts often repeat a label. Any other repeated key may be the result of a missing `---` or `-`.
+                    let key = nodes.last().and_then(|it: &Node| it.text().ok());
+                    let may_repeat = matches!(key, Some("labels" | "annotations" | "matchLabels"));
+                    (Value::Map(entries(&self.nodes(depth + 1)?, may_repeat)?), anchor, tag)
                 }
             };
-            let harmless = ["str", "int", "float", "bool", "seq", "map"];
+            let harmless = ["str", "int", "float", "bool", "null", "seq", "map"];
             if tag.is_some_and(|tag| !tag.is_yaml_core_schema() || !harmless.contains(&tag.suffix.as_str())) {
                 return Err(at.error("This YAML tag is not supported. Quote a value that starts with !"));
             }
@@ -166,7 +227,7 @@ impl Reader<'_> {
             let height = match &value {
                 Value::List(items) => items.iter().map(|it| it.height + 1).max(),
                 Value::Map(pairs) => pairs.values().map(|(_, it)| it.height + 1).max(),
-                Value::Null | Value::Text(_) => None,
+                Value::Null | Value::Text { .. } => None,
             };
             let node = Node { at, value: Rc::new(value), height: height.unwrap_or(0) };
             if anchor != 0 {
@@ -189,11 +250,13 @@ impl Reader<'_> {
     }
 }
 
-/// Pairs up alternating keys and values, and resolves the merge key.
-fn entries(nodes: &[Node]) -> Result<Entries, ApplyError> {
+/// Pairs up alternating keys and values, and resolves the merge key. If keys may repeat, the last one counts.
+fn entries(nodes: &[Node], may_repeat: bool) -> Result<Entries, ApplyError> {
     let mut pairs = Entries::new();
     for [key, value] in nodes.as_chunks::<2>().0 {
-        if let Some((first, _)) = pairs.insert(key.text()?.to_owned(), (key.at, value.clone())) {
+        if let Some((first, _)) = pairs.insert(key.text()?.to_owned(), (key.at, value.clone()))
+            && !may_repeat
+        {
             return Err(key.at.error(format!("This key is already set on line {}", first.line)));
         }
     }

@@ -1,4 +1,4 @@
-//! Writes the topics, users, ACLs and quotas of a cluster as a file whose application changes nothing.
+//! Writes the topics, users, ACLs, quotas, group settings and broker defaults of a cluster as a file whose application changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -6,12 +6,13 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::fields::{EXACT, is_plain_name};
-use super::manifest::{ENTITY_KEYS, RESOURCE_KEYS, is_principal};
+use super::manifest::{BROKER_DEFAULTS, ENTITY_KEYS, RESOURCE_KEYS, is_principal};
 use super::{prune, replication};
 use crate::admin::acls::{self, Acl, supported_operations};
-use crate::admin::configs::{self, ConfigKind};
-use crate::admin::items::has_code;
+use crate::admin::configs::{self, ConfigEntry, ConfigKind};
+use crate::admin::items::{has_code, only};
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
+use crate::admin::throttles::is_throttle;
 use crate::admin::{AdminClient, AdminError, KafkaError, doubts, users};
 use crate::security::acl::HostRange;
 use crate::types::ErrorCode;
@@ -21,9 +22,11 @@ const TOPIC_NAME_BYTES_MAX: usize = 249;
 const PROBES_PER_REQUEST: usize = 1000;
 
 /// The keys that come first in the YAML form, in this order. The others follow alphabetically, and `config` is last.
-const FIRST_KEYS: [&str; 13] = [
+const FIRST_KEYS: [&str; 15] = [
     "scope",
+    BROKER_DEFAULTS,
     "topics",
+    "groups",
     "users",
     "acls",
     "name",
@@ -54,11 +57,7 @@ impl Export {
         let mut export = Export::default();
         let topics = export.topics(client, includes_internal).await?;
         let listed = acls::list(client, &[]).await;
-        let is_complete = match &listed {
-            Ok(all) => may_describe_every_topic(client, all).await?,
-            Err(_) => has_code(&listed, ErrorCode::SecurityDisabled),
-        };
-        if !is_complete {
+        if !may_describe_every_topic(client, &listed).await? {
             // Without a scope, --prune by a user with more permissions would delete the hidden topics.
             let names: Vec<Value> = topics.iter().map(|it| it["name"].clone()).collect();
             export.sections.insert("scope".to_owned(), json!({ "topics": names }));
@@ -68,23 +67,29 @@ impl Export {
         export.sections.insert("topics".to_owned(), topics.into());
         let users = users::list(client, &[]).await.and_then(|all| all.iter().map(user).collect());
         export.add("users", users)?;
-        export.add("acls", listed.and_then(|all| acl_entries(&all)))?;
+        export.add("acls", listed.and_then(|all| acl_entries(&all)).map(Value::Array))?;
         let quotas = quotas::list(client, &QuotaEntity::new(), &[], false).await;
         export.add(
             "quotas",
             quotas.and_then(|all| all.iter().map(|(entity, values)| quota(entity, values)).collect()),
         )?;
+        let defaults = export.broker_defaults(client).await;
+        export.add(BROKER_DEFAULTS, defaults)?;
+        let groups = export.groups(client).await;
+        export.add("groups", groups)?;
         Ok(export)
     }
 
-    fn add(&mut self, section: &str, entries: Result<Vec<Value>, AdminError>) -> Result<(), AdminError> {
+    fn add(&mut self, section: &str, entries: Result<Value, AdminError>) -> Result<(), AdminError> {
         match entries {
-            Ok(entries) => drop(self.sections.insert(section.to_owned(), entries.into())),
+            Ok(entries) => drop(self.sections.insert(section.to_owned(), entries)),
             Err(AdminError::Kafka(error)) if error.code == ErrorCode::SecurityDisabled => {}
             Err(AdminError::Kafka(error))
                 if matches!(
                     error.code,
-                    ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion
+                    ErrorCode::ClusterAuthorizationFailed
+                        | ErrorCode::GroupAuthorizationFailed
+                        | ErrorCode::UnsupportedVersion
                 ) =>
             {
                 self.omissions.push(format!("The section {section} is left out: {error}"));
@@ -127,15 +132,45 @@ impl Export {
             }
             let mut entry =
                 json!({ "name": name, "partitions": topic.partitions.len(), "replicationFactor": factor });
-            for it in settings.into_iter().filter(|it| it.is_override && !prune::is_throttle(&it.key)) {
-                match it.value.filter(|_| !it.is_sensitive) {
-                    Some(value) => entry["config"][it.key] = value.into(),
-                    None => self.omissions.push(format!("The secret {} of topic {name} is left out", it.key)),
-                }
+            let config = self.config(&format!("topic {name}"), settings);
+            if !config.is_empty() {
+                entry["config"] = config.into();
             }
             entries.push(entry);
         }
         Ok(entries)
+    }
+
+    async fn broker_defaults(&mut self, client: &AdminClient) -> Result<Value, AdminError> {
+        let settings = only(configs::describe(client, ConfigKind::Broker, &[String::new()]).await?)??;
+        Ok(self.config("the broker defaults", settings).into())
+    }
+
+    /// The groups that have settings of their own, whether or not they have members or offsets.
+    async fn groups(&mut self, client: &AdminClient) -> Result<Value, AdminError> {
+        let names = configs::names(client, ConfigKind::Group).await?;
+        let described = configs::describe(client, ConfigKind::Group, &names).await?;
+        let mut entries = Vec::new();
+        for (group, settings) in names.iter().zip(described) {
+            let subject = format!("group {group}");
+            let config = self.config(&subject, settings.map_err(|error| undescribed(&subject, &error))?);
+            if !config.is_empty() {
+                entries.push(json!({ "name": name(group, true), "config": config }));
+            }
+        }
+        Ok(Value::Array(entries))
+    }
+
+    /// The settings that a resource has of its own, without throttles and secrets.
+    fn config(&mut self, subject: &str, settings: Vec<ConfigEntry>) -> Map<String, Value> {
+        let mut config = Map::new();
+        for it in settings.into_iter().filter(|it| it.is_override && !is_throttle(&it.key)) {
+            match it.value.filter(|_| !it.is_sensitive) {
+                Some(value) => drop(config.insert(it.key, value.into())),
+                None => self.omissions.push(format!("The secret {} of {subject} is left out", it.key)),
+            }
+        }
+        config
     }
 
     pub fn to_yaml(&self) -> String {
@@ -145,8 +180,17 @@ impl Export {
     }
 }
 
+pub(super) fn undescribed(subject: &str, error: &KafkaError) -> KafkaError {
+    let why = error.message.as_deref().map_or_else(String::new, |it| format!(": {it}"));
+    KafkaError::new(error.code, format!("Cannot describe the settings of {subject}{why}"))
+}
+
 /// A list of all topics omits the denied ones without an error, but a request by name is rejected even if the topic does not exist.
-async fn may_describe_every_topic(client: &AdminClient, all: &BTreeSet<Acl>) -> Result<bool, AdminError> {
+pub(super) async fn may_describe_every_topic(
+    client: &AdminClient,
+    acls: &Result<BTreeSet<Acl>, AdminError>,
+) -> Result<bool, AdminError> {
+    let Ok(all) = acls else { return Ok(has_code(acls, ErrorCode::SecurityDisabled)) };
     // A name that ends with ~ is invalid, so it stands for the topics that only its prefix or a wildcard matches.
     let mut names = BTreeSet::from(["~".to_owned()]);
     for Acl { pattern, .. } in all {
@@ -249,9 +293,12 @@ fn write_map(text: &mut String, map: &Map<String, Value>, first: &str, indent: &
                     .filter_map(Value::as_object)
                     .for_each(|it| write_map(text, it, "  - ", "    "));
             }
-            Value::Object(settings) if key == "config" && !settings.is_empty() => {
+            Value::Object(settings)
+                if (key == "config" || key == BROKER_DEFAULTS) && !settings.is_empty() =>
+            {
                 text.push('\n');
-                write_map(text, settings, "      ", "      ");
+                let indent = format!("{indent}  ");
+                write_map(text, settings, &indent, &indent);
             }
             _ => _ = writeln!(text, " {}", inline(value)),
         }

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use super::document::Node;
+use super::document::{Node, check_length};
 use super::manifest::Section;
 use super::{ApplyError, Position};
 use crate::admin::acls::Names;
+use crate::admin::throttles::is_throttle;
 use crate::admin::{doubts, units};
+use crate::config::alter::Resource;
 use crate::config::property::Kind;
-use crate::config::topic::property;
 
 /// `{exact: TEXT}` takes a name as it is. Brokers store names that would otherwise be rejected as mistakes, or that have a meaning here.
 pub(super) const EXACT: &str = "exact";
+
+/// Quotas are written as the numbers among a topic's settings are.
+pub(super) const QUOTA_SYNTAX: Resource = Resource::Topic;
 
 /// Each warning with the place of its cause.
 pub(super) type Warnings = Vec<(Position, String)>;
@@ -37,37 +41,66 @@ pub(super) fn name(node: &Node) -> Result<String, ApplyError> {
     Ok(text.to_owned())
 }
 
-pub(super) fn settings(node: &Node, warnings: &mut Warnings) -> Result<Section<String, String>, ApplyError> {
+/// Brokers hide the value of a key that they do not know, because it may be the password of a plugin.
+pub(super) fn is_secret(resource: Resource, key: &str) -> bool {
+    resource
+        .property(key)
+        .map_or(resource == Resource::AllBrokers && !is_throttle(key), |it| it.is_sensitive())
+}
+
+pub(super) fn settings(
+    node: &Node,
+    resource: Resource,
+    warnings: &mut Warnings,
+) -> Result<Section<String, String>, ApplyError> {
     let mut values = BTreeMap::new();
     for (key, (at, value)) in node.entries()? {
-        values.insert(key.clone(), (*at, setting(key, *at, value, warnings)?));
+        values.insert(key.clone(), (*at, setting(resource, key, *at, value, warnings)?));
     }
     Ok(values)
 }
 
 pub(super) fn setting(
+    resource: Resource,
     key: &str,
     at: Position,
     value: &Node,
     warnings: &mut Warnings,
 ) -> Result<String, ApplyError> {
-    let parts: Result<Vec<&str>, ApplyError> = value.items().iter().map(Node::text).collect();
+    let parts: Result<Vec<&str>, ApplyError> = value.items().iter().map(Node::long_text).collect();
     let text = parts.map_err(|_| at.error("This setting needs a value, or a list of values"))?.join(",");
-    // Kafka 3 has `message.format.version: 3.0`.
-    let is_text =
-        key.ends_with(".version") || property(key).is_some_and(|it| matches!(it.kind, Kind::String));
-    let text = if is_text { text.trim().to_owned() } else { plain_number(text.trim()) };
+    check_length(at, &text)?;
+    if is_secret(resource, key) {
+        return Ok(text);
+    }
+    let is_any = |words: [&str; 3]| words.iter().any(|it| it.eq_ignore_ascii_case(text.trim()));
+    let text = match resource.property(key).map(|it| it.kind) {
+        // YAML 1.1 has these booleans.
+        Some(Kind::Boolean) if is_any(["y", "yes", "on"]) => "true".to_owned(),
+        Some(Kind::Boolean) if is_any(["n", "no", "off"]) => "false".to_owned(),
+        Some(Kind::String | Kind::List) => text.trim().to_owned(),
+        // Kafka 3 has `message.format.version: 3.0`.
+        _ if key.ends_with(".version") => text.trim().to_owned(),
+        _ => plain_number(text.trim()),
+    };
     warnings.extend(doubts::setting(key, &text).map(|why| (at, why)));
     units::expand(key, &text).map_err(|why| at.error(why))
 }
 
-/// Helm and some JSON libraries write large integers as `6.048e+08` or `604800000.0`.
+/// Helm and some JSON libraries write large integers as `6.048e+08` or `604800000.0`, and YAML 1.1 also has `604_800_000` and `0x400`.
 fn plain_number(text: &str) -> String {
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
+    let digits = text.replace('_', "").to_ascii_lowercase();
+    for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
+        if let Some(number) = digits.strip_prefix(prefix).and_then(|it| u64::from_str_radix(it, radix).ok()) {
+            return number.to_string();
+        }
+    }
     // `1.000` is left to be rejected, because it may mean a thousand.
-    let is_float = text.contains(['e', 'E']) || text.ends_with(".0");
-    match text.parse::<f64>() {
+    let is_float = digits.contains('e') || (digits.contains('.') && !units::may_group_thousands(&digits));
+    match digits.parse::<f64>() {
         Ok(number) if is_float && number.fract() == 0.0 && number.abs() < EXACT_MAX => number.to_string(),
+        Ok(number) if number.is_finite() && !text.starts_with('_') => text.replace('_', ""),
         _ => text.to_owned(),
     }
 }

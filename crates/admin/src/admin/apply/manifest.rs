@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::document::{self, Node};
 use super::fields::{
-    EXACT, Warnings, check_keys, check_values, choice, count, exact, name, one_of, password_line, required,
-    settings, word,
+    EXACT, QUOTA_SYNTAX, Warnings, check_keys, check_values, choice, count, exact, name, one_of,
+    password_line, required, settings, word,
 };
 use super::scope::{NameKind, Scope};
 use super::{ApplyError, Position, Sources, strimzi};
@@ -13,6 +13,7 @@ use crate::admin::acls::{Acl, OPERATIONS, PATTERN_TYPES, PERMISSIONS, Pattern, s
 use crate::admin::doubts;
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::users::ScramMechanism;
+use crate::config::alter::Resource as ConfigResource;
 use crate::config::encoding;
 use crate::env::Disk;
 use crate::env::disk::read_file;
@@ -20,7 +21,8 @@ use crate::security::acl::{HostRange, Resource, check_host};
 
 const PASSWORD_FILE_BYTES_MAX: u64 = 64 * 1024;
 const PASSWORD_KEYS: [&str; 4] = ["password", "passwordEnv", "passwordFile", "keepPassword"];
-const SECTIONS: [&str; 4] = ["topics", "users", "acls", "quotas"];
+const SECTIONS: [&str; 5] = ["topics", "users", "acls", "quotas", "groups"];
+pub(super) const BROKER_DEFAULTS: &str = "brokerDefaults";
 pub(super) const RESOURCE_KEYS: [(&str, &str); 6] = [
     ("topic", "TOPIC"),
     ("group", "GROUP"),
@@ -41,6 +43,8 @@ pub struct Manifest {
     pub(super) users: Option<Section<String, UserSpec>>,
     pub(super) acls: Option<BTreeMap<Acl, Position>>,
     pub(super) quotas: Option<Section<QuotaEntity, Section<String, f64>>>,
+    pub(super) groups: Option<Section<String, Section<String, String>>>,
+    pub(super) broker_defaults: Option<(Position, Section<String, String>)>,
     pub(super) scope: Scope,
     /// A KafkaTopic or KafkaUser inside a resource that is skipped. Pruning would take it for omitted.
     pub(super) wrapped: Option<Position>,
@@ -64,9 +68,17 @@ impl TopicSpec {
         Ok(TopicSpec {
             partitions: count(item.get("partitions"), i32::MAX)?,
             replication_factor: factor.map(|(at, it)| (at, it as i16)),
-            config: item.get("config").map(|it| settings(it, warnings)).transpose()?.unwrap_or_default(),
+            config: config(item, ConfigResource::Topic, warnings)?,
         })
     }
+}
+
+fn config(
+    item: &Node,
+    resource: ConfigResource,
+    warnings: &mut Warnings,
+) -> Result<Section<String, String>, ApplyError> {
+    Ok(item.get("config").map(|it| settings(it, resource, warnings)).transpose()?.unwrap_or_default())
 }
 
 pub(super) enum UserSpec {
@@ -112,6 +124,12 @@ impl Manifest {
         Ok(manifest)
     }
 
+    /// The keys and values of the section `brokerDefaults`.
+    pub fn broker_defaults(&self) -> impl Iterator<Item = (String, String)> {
+        let settings = self.broker_defaults.iter().flat_map(|(_, settings)| settings);
+        settings.map(|(key, (_, value))| (key.clone(), value.clone()))
+    }
+
     fn check_names(&self) -> Result<(), ApplyError> {
         // Validate-only requests cannot find a collision between two topics that are both new.
         let mut names = BTreeMap::new();
@@ -125,6 +143,9 @@ impl Manifest {
         }
         for (name, (at, _)) in self.users.iter().flatten() {
             self.scope.check_entry(NameKind::User, name, *at)?;
+        }
+        for (name, (at, _)) in self.groups.iter().flatten() {
+            self.scope.check_entry(NameKind::Group, name, *at)?;
         }
         for (entity, (at, _)) in self.quotas.iter().flatten() {
             match (entity.get("user"), entity.get("client-id")) {
@@ -192,12 +213,14 @@ impl Builder<'_> {
             match SECTIONS.into_iter().find(|section| *section == key.as_str()) {
                 Some(_) if value.is_null() => {}
                 Some(section) => self.read_section(section, value.items(), secrets)?,
+                None if key == BROKER_DEFAULTS && value.is_null() => {}
+                None if key == BROKER_DEFAULTS => self.read_broker_defaults(*at, value)?,
                 None if key == "scope" && value.is_null() => return Err(at.error("This key needs a value")),
                 None if key == "scope" => self.manifest.scope.read(value)?,
                 None if key == "description" || key.starts_with("x-") => {}
                 None => {
                     return Err(
-                        at.error("Unknown key: use one of topics, users, acls, quotas, scope, description")
+                        at.error("Unknown key: use one of topics, users, acls, quotas, groups, brokerDefaults, scope, description")
                     );
                 }
             }
@@ -225,6 +248,10 @@ impl Builder<'_> {
                 self.manifest.acls.get_or_insert_default();
                 items.iter().try_for_each(|item| self.read_acl(item))
             }
+            "groups" => {
+                self.manifest.groups.get_or_insert_default();
+                items.iter().try_for_each(|item| self.read_group(item))
+            }
             _ => {
                 self.manifest.quotas.get_or_insert_default();
                 items.iter().try_for_each(|item| self.read_quota(item))
@@ -236,6 +263,21 @@ impl Builder<'_> {
         check_entry_keys(item, &["name", "partitions", "replicationFactor", "config"])?;
         let spec = TopicSpec::read(item, "replicationFactor", &mut self.manifest.warnings)?;
         self.add_topic(item.at, name(required(item, "name")?)?, spec)
+    }
+
+    fn read_group(&mut self, item: &Node) -> Result<(), ApplyError> {
+        check_entry_keys(item, &["name", "config"])?;
+        let group = name(required(item, "name")?)?;
+        let values = config(item, ConfigResource::Group, &mut self.manifest.warnings)?;
+        let replaced = self.manifest.groups.get_or_insert_default().insert(group, (item.at, values));
+        self.check_new(item.at, replaced)
+    }
+
+    fn read_broker_defaults(&mut self, at: Position, node: &Node) -> Result<(), ApplyError> {
+        self.manifest.scope.whole_sections.insert(BROKER_DEFAULTS);
+        let values = settings(node, ConfigResource::AllBrokers, &mut self.manifest.warnings)?;
+        let replaced = self.manifest.broker_defaults.replace((at, values));
+        self.check_new(at, replaced)
     }
 
     fn read_user(&mut self, item: &Node, secrets: &Secrets<'_>) -> Result<(), ApplyError> {
@@ -336,7 +378,7 @@ impl Builder<'_> {
         if entity.is_empty() {
             return Err(item.at.error("A quota needs user, clientId or ip"));
         }
-        let texts = settings(required(item, "config")?, &mut self.manifest.warnings)?;
+        let texts = settings(required(item, "config")?, QUOTA_SYNTAX, &mut self.manifest.warnings)?;
         self.add_quota(item.at, entity, texts)
     }
 }
@@ -344,7 +386,7 @@ impl Builder<'_> {
 /// Every entry can have a `description`. A list or a map there is a key that is indented too far, and must not be ignored.
 fn check_entry_keys(item: &Node, known: &[&str]) -> Result<(), ApplyError> {
     check_keys(item, &[known, &["description"]].concat())?;
-    item.get("description").map_or(Ok(()), |it| it.text().map(drop))
+    item.get("description").map_or(Ok(()), |it| it.long_text().map(drop))
 }
 
 fn pattern(acl: &Node, resource_type: &'static str, resource: &Node) -> Result<Pattern, ApplyError> {

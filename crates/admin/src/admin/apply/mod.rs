@@ -1,7 +1,7 @@
-//! Reconciles topics, users, ACLs and quotas with files, and exports them as such a file.
+//! Reconciles topics, users, ACLs, quotas, group settings and broker defaults with files, and exports them as such a file.
 //!
-//! `sources` finds the files, `document` parses their text, and `manifest` and `strimzi` read the desired state from it. `plan` compares
-//! that with the cluster and validates the resulting changes; `scope`, `prune` and `lockout` limit what it deletes. Only
+//! `sources` finds the files, `document` parses their text, and `manifest` and `strimzi` read the desired state from it. `plan` and `settings` compare
+//! that with the cluster and validate the resulting changes; `scope`, `prune` and `lockout` limit what it deletes. Only
 //! [`Change::execute`] alters the cluster. A [replication factor](Change::replication_factor) is left to the caller, because it can take hours.
 
 mod change;
@@ -15,6 +15,7 @@ mod plan;
 mod prune;
 mod replication;
 mod scope;
+mod settings;
 mod sources;
 mod strimzi;
 

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::change::{Request, acl_name};
 use super::lockout::{self, Caller};
-use super::manifest::{Section, TopicSpec, UserSpec};
+use super::manifest::{BROKER_DEFAULTS, Section, TopicSpec, UserSpec};
 use super::scope::{NameKind, Scope};
+use super::settings::{self, differences};
 use super::{ApplyError, Change, Difference, Manifest, Position, prune, replication};
 use crate::admin::acls::{self, Acl};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
@@ -16,6 +17,7 @@ use crate::admin::quotas::{self, QuotaEntity};
 use crate::admin::topics::{self, NewTopic, Topic};
 use crate::admin::users::{self, DEFAULT_ITERATIONS, ScramMechanism};
 use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError, Target};
+use crate::config::alter::Resource;
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Env;
 use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
@@ -33,9 +35,16 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// What could not be checked or done.
     pub warnings: Vec<String>,
+    /// True if a user lacks a credential for which the files have no password.
+    lacks_credential: bool,
 }
 
 impl Plan {
+    /// True if the cluster is known to differ from the files.
+    pub fn has_drift(&self) -> bool {
+        self.lacks_credential || self.changes.iter().any(|it| !it.is_unverified())
+    }
+
     pub(super) fn add(
         &mut self,
         action: &'static str,
@@ -67,8 +76,15 @@ impl Planner<'_> {
         }
         let (mut plan, login) = (Plan::default(), self.settings.username(self.env)?);
         let scope = &manifest.scope;
+        if let Some((at, wanted)) = &manifest.broker_defaults {
+            let prune = self.prune && scope.is_whole(BROKER_DEFAULTS);
+            Box::pin(settings::plan_broker_defaults(self.client, &mut plan, *at, wanted, prune)).await?;
+        }
         if let Some(wanted) = &manifest.topics {
             self.topics(&mut plan, wanted, scope).await?;
+        }
+        if let Some(wanted) = &manifest.groups {
+            Box::pin(settings::plan_groups(self.client, &mut plan, wanted, scope, self.prune)).await?;
         }
         if let Some(wanted) = manifest.quotas.as_ref().filter(|it| self.prune || !it.is_empty()) {
             self.quotas(&mut plan, wanted, scope).await?;
@@ -84,9 +100,18 @@ impl Planner<'_> {
         let resized = plan.changes.iter().filter_map(|it| Some(it.replication_factor()?.0.to_owned()));
         let resized: BTreeSet<String> = resized.collect_btree();
         plan.changes.sort_by_key(|change| match &change.request {
-            Request::SetCredential { user, .. } if Some(user) == login.as_ref() => 3,
+            Request::SetCredential { user, .. } if Some(user) == login.as_ref() => 4,
             Request::SetReplicationFactor(..) => 1,
-            Request::AlterTopic(name) if resized.contains(name) && raises_min_isr(change) => 2,
+            Request::AlterConfigs(ConfigKind::Topic, name)
+                if resized.contains(name) && raises_min_isr(change) =>
+            {
+                2
+            }
+            // A topic must have its own settings before it could inherit a default that keeps less.
+            Request::AlterConfigs(ConfigKind::Broker, _) if change.is_destructive() => 3,
+            Request::AlterConfigs(ConfigKind::Broker, _) if !resized.is_empty() && raises_min_isr(change) => {
+                2
+            }
             _ => 2 * u8::from(change.is_destructive()),
         });
         for change in &plan.changes {
@@ -113,24 +138,21 @@ impl Planner<'_> {
             let entries =
                 entries.map_err(|error| ApplyError { at: Some(*at), cause: AdminError::Kafka(error) })?;
             Self::partitions(plan, topic, spec, &entries)?;
-            // The value of a secret is unknown, so an export lacks it and pruning must not remove it.
-            let overrides = entries.iter().filter(|it| it.is_override && !it.is_sensitive);
-            let current: BTreeMap<String, String> =
-                overrides.map(|it| (it.key.clone(), it.value.clone().unwrap_or_default())).collect_btree();
-            let mut changed = differences(&spec.config, &current, self.prune);
-            for (key, value) in current.iter().filter(|(key, value)| prune::is_guard(key, value)) {
-                if self.prune && !spec.config.contains_key(key) {
-                    let why = "it guards the topic. To change it, set it in the file";
-                    plan.notes.push(format!("Keeping {key}={value} of topic {}: {why}", topic.name));
-                }
-            }
+            let subject = format!("topic {}", topic.name);
+            let mut changed =
+                settings::compare(plan, Resource::Topic, &subject, &spec.config, &entries, self.prune);
             let changes: Vec<_> = changed.iter().map(Difference::config_change).collect();
             let losses = check.topic(&entries, &changes).await;
             for difference in &mut changed {
                 difference.data_loss = losses.get(&difference.key).copied();
             }
             if !changed.is_empty() {
-                plan.add("update", Some(*at), Request::AlterTopic(topic.name.clone()), changed);
+                plan.add(
+                    "update",
+                    Some(*at),
+                    Request::AlterConfigs(ConfigKind::Topic, topic.name.clone()),
+                    changed,
+                );
             }
         }
         replication::plan_changes(self.client, plan, &listed, wanted).await?;
@@ -271,13 +293,19 @@ impl Planner<'_> {
                         let why = "the files have no password for it. Set one with `ottla users set`";
                         plan.warnings
                             .push(format!("User {user} cannot log in with {}: {why}", mechanism.name()));
+                        plan.lacks_credential = true;
                         // Its other credentials may be the only ones that work.
                         credentials.clear();
                         break;
                     }
                     continue;
                 };
-                if current.is_some() && self.logs_in(user, mechanism, password).await {
+                let is_same = if current.is_some() {
+                    self.logs_in(user, mechanism, password).await
+                } else {
+                    Some(false)
+                };
+                if is_same == Some(true) {
                     continue;
                 }
                 let request = Request::SetCredential {
@@ -285,6 +313,7 @@ impl Planner<'_> {
                     mechanism,
                     iterations: current.unwrap_or(DEFAULT_ITERATIONS),
                     password: password.clone(),
+                    is_different: is_same.is_some(),
                 };
                 plan.add(if current.is_some() { "set" } else { "create" }, Some(*at), request, Vec::new());
             }
@@ -322,19 +351,23 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// A login is the only way to compare a password. It is tried only on a listener that is known to offer SCRAM.
-    async fn logs_in(&self, user: &str, mechanism: ScramMechanism, password: &str) -> bool {
+    /// A login is the only way to compare a password. It is tried only on a listener that is known to offer SCRAM. `None` means that
+    /// the broker has neither accepted nor rejected the password.
+    async fn logs_in(&self, user: &str, mechanism: ScramMechanism, password: &str) -> Option<bool> {
         if self.settings.sasl_mechanism().is_none_or(|it| ScramMechanism::parse(it).is_err()) {
-            return false;
+            return None;
         }
-        let Ok(link) = self.client.link(Target::Any).await else { return false };
+        let link = self.client.link(Target::Any).await.ok()?;
         let class = "org.apache.kafka.common.security.scram.ScramLoginModule";
         let module = jaas::property_text(class, [("username", user), ("password", password)]);
         let mut settings = self.settings.clone();
         settings.props.insert("bootstrap.servers".to_owned(), link.address.to_string());
         settings.props.insert("sasl.mechanism".to_owned(), mechanism.name().to_owned());
         settings.props.insert("sasl.jaas.config".to_owned(), module);
-        AdminClient::connect(self.env, &settings).await.is_ok()
+        let Err(error) = AdminClient::connect(self.env, &settings).await else { return Some(true) };
+        let why = error.to_string();
+        (why.starts_with("Authentication with") && !why.contains("the enabled mechanisms are"))
+            .then_some(false)
     }
 
     async fn acls(
@@ -414,33 +447,4 @@ fn raises_min_isr(change: &Change) -> bool {
     let number =
         |value: &Option<String>| value.as_deref().and_then(|it| it.trim().parse::<u32>().ok()).unwrap_or(1);
     change.differences.iter().any(|it| it.key == "min.insync.replicas" && number(&it.to) > number(&it.from))
-}
-
-pub(super) fn differences<T: ToString>(
-    wanted: &Section<String, T>,
-    current: &BTreeMap<String, T>,
-    prune: bool,
-) -> Vec<Difference> {
-    let mut found = Vec::new();
-    for (key, (at, value)) in wanted {
-        let (from, to) = (current.get(key).map(T::to_string), value.to_string());
-        if from.as_deref().is_none_or(|from| !is_same_value(key, from, &to)) {
-            found.push(Difference::new(key, from, Some(to), Some(*at)));
-        }
-    }
-    for (key, value) in current {
-        let value = value.to_string();
-        // With the default policy, retention would empty a compacted topic.
-        let is_kept = key == "cleanup.policy" || prune::is_throttle(key) || prune::is_guard(key, &value);
-        if prune && !wanted.contains_key(key) && !is_kept {
-            found.push(Difference::new(key, Some(value), None, None));
-        }
-    }
-    found
-}
-
-/// Brokers return a topic setting in their own spelling, such as `0.5` for `0.50`.
-fn is_same_value(key: &str, current: &str, wanted: &str) -> bool {
-    let parsed = |text: &str| crate::config::topic::property(key).and_then(|it| it.parse(text).ok());
-    current == wanted || parsed(current).is_some_and(|value| Some(value) == parsed(wanted))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Plan;
 use super::change::Request;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
-use crate::admin::data_loss::check_protection;
+use crate::admin::data_loss::{check_protection, topic_key};
 use crate::admin::topics::{self, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target, mirrors};
 use crate::schema::api::metadata_request::MetadataRequestTopic;
@@ -37,15 +37,11 @@ fn holds_saved_records(name: &str) -> bool {
     stem != name && [".diverged-", ".uncommitted-", ".unmatched-"].iter().any(|end| stem.ends_with(end))
 }
 
-/// A reassignment sets and removes its own throttles.
-pub(super) fn is_throttle(key: &str) -> bool {
-    key.ends_with(".replication.throttled.replicas")
-}
-
 /// True if removing the override could weaken the protection of the topic's records. Only a value in the file changes such a setting.
+/// A broker default counts as the topic setting that inherits it.
 pub(super) fn is_guard(key: &str, value: &str) -> bool {
     let is = |word: &str| value.trim().eq_ignore_ascii_case(word);
-    match key {
+    match topic_key(key).unwrap_or(key) {
         "deletion.protection.enable" | "remote.storage.enable" => is("true"),
         "deletion.grace.ms" => !is("0"),
         "min.insync.replicas" => !is("1"),

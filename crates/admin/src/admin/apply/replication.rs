@@ -1,20 +1,13 @@
 //! The replication factors of topics whose replicas may be moving.
 
-use std::collections::BTreeMap;
-
 use super::change::Request;
 use super::manifest::{Section, TopicSpec};
 use super::{Difference, Plan, Position};
-use crate::admin::items::Partition;
-use crate::admin::topics::{self, Topic};
+use crate::admin::topics::{self, MovingReplicas, Topic};
 use crate::admin::{AdminClient, AdminError};
-use crate::types::NodeId;
 
 const COPIES: &str = "Every new replica is a full copy of its partition.";
 const DELETES: &str = "Replicas are deleted, so the topic survives fewer failures.";
-
-/// The adding and the removing replicas of each reassignment.
-pub(super) type MovingReplicas = BTreeMap<Partition, [Vec<NodeId>; 2]>;
 
 /// During a reassignment, a partition lists both its old and its new replicas. The balancer can start or end one at any time, so they
 /// are listed before and after the topics are described.
@@ -87,6 +80,7 @@ fn difference(topic: &Topic, moving: &MovingReplicas, wanted: usize, at: Positio
 mod tests {
     use super::*;
     use crate::admin::topics::PartitionState;
+    use crate::types::NodeId;
 
     fn from(replicas: &[&[NodeId]], moving: [&[NodeId]; 2], wanted: usize) -> Option<String> {
         let partitions = (0..).zip(replicas).map(|(index, ids)| PartitionState {

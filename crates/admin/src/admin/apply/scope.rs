@@ -1,4 +1,4 @@
-//! Decides which topics, users, ACLs and quotas the files own. Nothing else is pruned.
+//! Decides which topics, users, ACLs, quotas and settings the files own. Nothing else is pruned.
 
 use std::collections::BTreeSet;
 
@@ -9,22 +9,23 @@ use crate::admin::acls::Acl;
 use crate::admin::quotas::QuotaEntity;
 
 /// The keys of a scope. Arrays in this module have the same order.
-const KEYS: [&str; 3] = ["topics", "users", "clientIds"];
+const KEYS: [&str; 4] = ["topics", "users", "clientIds", "groups"];
 
 #[derive(Clone, Copy)]
 pub(super) enum NameKind {
     Topic,
     User,
     ClientId,
+    Group,
 }
 
 #[derive(Default)]
 pub(super) struct Scope {
     /// Names, and prefixes that end with `*`.
-    included: [Option<BTreeSet<String>>; 3],
-    excluded: [BTreeSet<String>; 3],
+    included: [Option<BTreeSet<String>>; 4],
+    excluded: [BTreeSet<String>; 4],
     /// The names of paused and unmanaged resources. Unlike an excluded topic, such a topic does not protect the ACLs on it.
-    skipped: [BTreeSet<String>; 3],
+    skipped: [BTreeSet<String>; 4],
     /// The sections that the files have in ottla's format. Without included names, such a section describes the whole cluster.
     pub(super) whole_sections: BTreeSet<&'static str>,
     /// A KafkaUser describes all ACLs and quotas of its own user, and says nothing about other users.
@@ -64,7 +65,7 @@ impl Scope {
     pub(super) fn read(&mut self, node: &Node) -> Result<(), ApplyError> {
         check_keys(node, &[KEYS.as_slice(), &["exclude"]].concat())?;
         if node.entries()?.is_empty() {
-            return Err(node.at.error("A scope needs topics, users, clientIds or exclude"));
+            return Err(node.at.error("A scope needs topics, users, clientIds, groups or exclude"));
         }
         let exclude = node.get("exclude");
         exclude.map(|it| check_keys(it, &KEYS)).transpose()?;
@@ -96,7 +97,8 @@ impl Scope {
         self.included[kind as usize].as_ref().is_some_and(|it| has_match(it, name))
     }
 
-    fn is_whole(&self, section: &str) -> bool {
+    /// True if the section describes the whole cluster.
+    pub(super) fn is_whole(&self, section: &str) -> bool {
         self.whole_sections.contains(section) && self.included.iter().all(Option::is_none)
     }
 
@@ -117,6 +119,11 @@ impl Scope {
     pub(super) fn owns_topic(&self, name: &str) -> bool {
         !self.is_excluded(NameKind::Topic, name)
             && (self.is_whole("topics") || self.includes(NameKind::Topic, name))
+    }
+
+    pub(super) fn owns_group(&self, name: &str) -> bool {
+        !self.is_excluded(NameKind::Group, name)
+            && (self.is_whole("groups") || self.includes(NameKind::Group, name))
     }
 
     pub(super) fn owns_user(&self, name: &str) -> bool {

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::document::Node;
-use super::fields::{check_keys, check_values, choice, name, password_line, required, setting, word};
+use super::fields::{QUOTA_SYNTAX, check_keys, choice, name, password_line, required, setting, word};
 use super::manifest::{Builder, TopicSpec, UserSpec};
 use super::scope::NameKind;
 use super::{ApplyError, Position};
@@ -59,7 +59,9 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
     let mut resources: Vec<&Node> = Vec::new();
     for document in documents {
         // The kind is not checked: skipping a list with a mistyped kind would let --prune delete what it holds.
-        resources.extend(document.get("items").map_or(std::slice::from_ref(document), Node::items));
+        let items =
+            document.entries()?.get("items").map_or(std::slice::from_ref(document), |(_, it)| it.items());
+        resources.extend(items.iter().filter(|it| !it.is_null()));
     }
     let secrets: Vec<&Node> =
         resources.iter().copied().filter(|it| text_at(it, &["kind"]) == Some("Secret")).collect();
@@ -112,7 +114,7 @@ pub(super) fn read(builder: &mut Builder<'_>, documents: &[Node]) -> Result<(), 
 /// Finds a KafkaTopic or KafkaUser at any depth, also as YAML in a text value. The parser has limited the depth.
 fn find_wrapped(node: &Node) -> Option<Position> {
     let is_read = |kind: &str| matches!(kind, "KafkaTopic" | "KafkaUser");
-    if let Ok(text) = node.text() {
+    if let Ok(text) = node.long_text() {
         let mut kinds = text.lines().filter_map(|it| it.trim_start_matches([' ', '-']).strip_prefix("kind:"));
         return kinds.any(|it| is_read(it.trim_matches([' ', '"', '\'']))).then_some(node.at);
     }
@@ -133,6 +135,10 @@ fn resource_name(resource: &Node) -> Result<String, ApplyError> {
     name(required(required(resource, "metadata")?, "name")?)
 }
 
+fn read_spec(builder: &mut Builder<'_>, resource: &Node) -> Option<Node> {
+    resource.get("spec").map(|it| it.as_in_kubernetes(&mut builder.manifest.warnings))
+}
+
 /// Strimzi neither changes nor deletes what a paused or unmanaged resource describes.
 fn skip_if_unmanaged(builder: &mut Builder<'_>, resource: &Node, kind: NameKind, name: &str) -> bool {
     let is_set = |(key, value): &(&str, &str)| {
@@ -151,7 +157,7 @@ fn skip_if_unmanaged(builder: &mut Builder<'_>, resource: &Node, kind: NameKind,
 fn read_topic(builder: &mut Builder<'_>, resource: &Node) -> Result<(), ApplyError> {
     let mut topic = resource_name(resource)?;
     let mut wanted = TopicSpec { partitions: None, replication_factor: None, config: BTreeMap::new() };
-    if let Some(spec) = resource.get("spec") {
+    if let Some(spec) = &read_spec(builder, resource) {
         check_keys(spec, &["topicName", "partitions", "replicas", "config"])?;
         topic = spec.get("topicName").map_or(Ok(topic), name)?;
         wanted = TopicSpec::read(spec, "replicas", &mut builder.manifest.warnings)?;
@@ -169,7 +175,8 @@ fn read_user(
     secrets: &[&Node],
     other_names: &mut Vec<(Position, String)>,
 ) -> Result<(), ApplyError> {
-    let (short_name, spec) = (resource_name(resource)?, resource.get("spec"));
+    let (short_name, spec) = (resource_name(resource)?, read_spec(builder, resource));
+    let spec = spec.as_ref();
     spec.map(|it| check_keys(it, &["authentication", "authorization", "quotas", "template"])).transpose()?;
     let part = |key: &str| spec.and_then(|it| it.get(key));
     let mut authentication = Authentication::None;
@@ -276,7 +283,6 @@ fn decoded(at: Position, text: &str) -> Result<String, ApplyError> {
 /// Strimzi creates rules that match nothing, so they get a warning here instead of an error.
 fn read_rule(builder: &mut Builder<'_>, user: &str, rule: &Node) -> Result<(), ApplyError> {
     check_keys(rule, &["resource", "operation", "operations", "host", "type"])?;
-    check_values(rule)?;
     let pattern = pattern(required(rule, "resource")?)?;
     let permission =
         rule.get("type").map_or(Ok("ALLOW"), |it| word(it, &PERMISSIONS, &PERMISSIONS.concrete()))?;
@@ -323,7 +329,7 @@ fn read_quotas(builder: &mut Builder<'_>, user: String, node: &Node) -> Result<(
         if let Some(value) = node.get(field) {
             texts.insert(
                 key.to_owned(),
-                (value.at, setting(key, value.at, value, &mut builder.manifest.warnings)?),
+                (value.at, setting(QUOTA_SYNTAX, key, value.at, value, &mut builder.manifest.warnings)?),
             );
         }
     }

@@ -3,6 +3,7 @@
 use super::cluster::retrying;
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigKind};
+use crate::admin::throttles::is_throttle;
 use crate::backup::format::TopicPoint;
 use crate::config::{Layers, Props, topic};
 use crate::types::{CollectBTree, Ms};
@@ -55,7 +56,7 @@ impl Defaults {
         settings.retain(|key, value| {
             let why = match check(key, value) {
                 Err(why) => why,
-                Ok(()) if key.ends_with(".throttled.replicas") => "it names the brokers of the old cluster",
+                Ok(()) if is_throttle(key) => "it names the brokers of the old cluster",
                 Ok(())
                     if key == TIERING && value.trim().eq_ignore_ascii_case("true") && !self.has_tiering =>
                 {

@@ -13,6 +13,7 @@ use super::records::BatchComparison;
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::mirrors::{ClusterLogs, LogRead};
+use crate::admin::throttles::is_throttle;
 use crate::admin::topics;
 use crate::backup::format::{Chunk, Manifest, PartitionPoint, StreamId, TopicPoint};
 use crate::backup::select::selects;
@@ -163,7 +164,7 @@ fn compare_settings(topic: &TopicPoint, entries: &[ConfigEntry], result: &mut Co
 fn is_cluster_specific(key: &str, stored: Option<&str>) -> bool {
     key == "min.insync.replicas"
         || key.starts_with("remote.")
-        || key.ends_with(".throttled.replicas")
+        || is_throttle(key)
         || topic::property(key).zip(stored).is_some_and(|(property, value)| property.parse(value).is_err())
 }
 
