@@ -87,6 +87,13 @@ fn anchors_and_documents_combine() {
 }
 
 #[test]
+fn json_objects_may_follow_one_another() {
+    let text = "{\"topics\": [{\"name\": \"a\"}]}\n{\n  \"topics\": [{\"name\": \"b\"}]\n}\n{}";
+    let topics = parse(text.as_bytes()).unwrap().topics.unwrap();
+    assert_eq!((topics["a"].0.line, topics["b"].0.line), (1, 3));
+}
+
+#[test]
 fn errors_name_the_line_and_no_secret() {
     for (text, expected) in [
         ("# nothing", "1: The file is empty"),

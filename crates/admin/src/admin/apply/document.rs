@@ -130,7 +130,11 @@ pub(super) fn parse(
     expanded_bytes: &mut usize,
 ) -> Result<Vec<Node>, ApplyError> {
     let text = crate::config::encoding::decode(content).replace("\r\n", "\n").replace('\r', "\n");
-    let text = join_surrogates(text);
+    let mut text = join_surrogates(text);
+    if text.starts_with('{') {
+        // kubectl and `jq '.items[]'` print JSON objects one after another. The line numbers stay the same.
+        text = text.replace("}\n{", "}\n--- {");
+    }
     let mut reader = Reader {
         file,
         parser: Parser::new_from_str(&text),
