@@ -9,6 +9,39 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} does not respond to scrapes"
           description: "Start the node, or check its log."
+      # These three rules cover every problem and warning of `ottla cluster health`, except the codes that have a rule of their own below.
+      - alert: ClusterProblem
+        expr: >-
+          max by (job, code, runbook) (ottla_health_findings{severity="problem",
+          code!~"BROKERS_DOWN|CONTROLLERS_LAGGING|CONTROLLERS_UNREACHABLE|NODE_STARTING",
+          code!~"NO_ACTIVE_CONTROLLER|OFFLINE_PARTITIONS|UNDER_MIN_ISR|UNDER_REPLICATED|LOG_DIRECTORY_FAILED",
+          code!~"MIRROR_FAILED|MIRROR_STALLED|MIRROR_SWITCH_STUCK|MIRROR_SOURCE_WRITTEN"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: &finding
+          summary: "The cluster has the finding {{ $labels.code }}"
+          description: "Run ottla cluster health, and see docs/runbooks/{{ $labels.runbook }}.md."
+      # A rolling restart causes these codes for a while.
+      - alert: ClusterDegraded
+        expr: max by (job, code, runbook) (ottla_health_findings{code=~"BROKERS_DOWN|CONTROLLERS_LAGGING|CONTROLLERS_UNREACHABLE|NODE_STARTING"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: *finding
+      # A node that cannot reach the addresses of outside clients always has TRIAL_SKIPPED.
+      - alert: ClusterWarning
+        expr: >-
+          max by (job, code, runbook) (ottla_health_findings{severity="warning",
+          code!~"TRIAL_SKIPPED|DISK_NEARLY_FULL|BALANCE_STALLED|MIRROR_SYNC_FAILING|CERTIFICATE_EXPIRING"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: *finding
+      - alert: HealthUnknown
+        expr: up{job="ottla"} == 1 unless on (job, instance) ottla_health_findings
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports no findings: its diagnosis does not finish, or its release is older"
+          description: "See docs/runbooks/checks-incomplete.md."
       - alert: NoActiveController
         expr: (sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) or 0 * count by (job) (up{job="ottla"})) != 1
         for: 30s
@@ -29,14 +62,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions reject writes with acks=all"
-          description: "Run ottla cluster health to find the missing replicas."
+          description: "See docs/runbooks/under-replicated.md."
       - alert: UnderReplicatedPartitions
         expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
-          description: "Run ottla cluster health to find the missing replicas."
+          description: "See docs/runbooks/under-replicated.md."
       - alert: UncleanLeaderElection
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m]) > 0
         labels: {severity: warning}
@@ -50,12 +83,12 @@ groups:
           summary: "A log directory of {{ $labels.instance }} has failed"
           description: "See docs/runbooks/disk-failed.md."
       - alert: DiskAlmostFull
-        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
+        expr: max by (job) (ottla_health_findings{code="DISK_NEARLY_FULL"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.directory }} on {{ $labels.instance }} has less than 10% free"
-          description: "See docs/runbooks/disk-full.md."
+          summary: "A disk is nearly full, or will be full within a day"
+          description: "Run ottla cluster health, and see docs/runbooks/disk-full.md."
       - alert: SlowFsync
         expr: histogram_quantile(0.99, rate(ottla_fsync_duration_seconds_bucket[5m])) > 0.5
         for: 10m
@@ -64,7 +97,10 @@ groups:
           summary: "Syncs of {{ $labels.directory }} on {{ $labels.instance }} are slow"
           description: "See docs/runbooks/disk-hangs.md."
       - alert: ConsumerLag
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag) > 1000
+        # A lag of no time consists of aborted records, which a read_committed consumer cannot commit.
+        expr: >-
+          max by (job, consumergroup, topic) (kafka_consumergroup_lag
+          unless on (job, instance, consumergroup, topic, partition) ottla_consumergroup_lag_seconds == 0) > 1000
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -78,7 +114,7 @@ groups:
           summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: "Run ottla groups describe to see its members."
       - alert: BalanceStalled
-        expr: max by (job) (ottla_balance_stalled_moves) > 0 or max by (job) (ottla_balance_goals{state="stalled"}) > 0
+        expr: max by (job) (ottla_health_findings{code="BALANCE_STALLED"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -99,7 +135,7 @@ groups:
           summary: "{{ $labels.topic }} in mirror {{ $labels.mirror }} cannot be copied"
           description: "See docs/runbooks/mirror-stalled.md."
       - alert: MirrorSyncFailing
-        expr: max by (job, mirror) (ottla_mirror_sync_errors) > 0
+        expr: max by (job, mirror) (ottla_mirror_sync_errors) > 0 and on (job) ottla_health_findings{code="MIRROR_SYNC_FAILING"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -156,8 +192,8 @@ groups:
           summary: "The backup at {{ $labels.instance }} cannot delete old points"
           description: "See docs/runbooks/backup-failing.md."
       - alert: CertificateExpiresSoon
-        expr: ottla_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: ottla_certificate_expiry_timestamp_seconds - time() < 14 * 86400 and on (job) ottla_health_findings{code=~"CERTIFICATE_EXPIR.*"} > 0
         labels: {severity: warning}
         annotations:
           summary: "The certificate {{ $labels.subject }} on {{ $labels.instance }} expires within 14 days"
-          description: "Replace the key store file. The node reloads it without a restart."
+          description: "See docs/runbooks/certificate-expiring.md."

@@ -206,7 +206,7 @@ impl Node {
         let purged = crate::replica::PurgedTopics::collect(&publisher);
         let security::Secured { security, to_brokers, to_controllers, catch_up } =
             Box::pin(security::start(env, setup, &publisher)).await?;
-        let services = Arc::new(Services::default());
+        let services = Arc::new(Services::new(setup.warnings.clone()));
         let monitoring = Monitoring::start(env, setup, &security, &services).await?;
         #[cfg(feature = "schema-registry")]
         let schema_listener = schema_listener::SchemaListener::bind(env, setup).await?;
@@ -263,6 +263,7 @@ impl Node {
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
         let mut reception =
             Reception::new(env, &broker, Arc::clone(&security), Arc::clone(&services), limits);
+        services.disk_space.start(env, config.all_directories());
         if let Some(monitor) = &monitoring.monitor {
             monitor.attach(env, &broker, &to_brokers.net);
             let memory = Arc::clone(reception.request_memory());

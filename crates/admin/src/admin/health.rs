@@ -8,6 +8,7 @@ mod balance;
 mod gather;
 mod mirrors;
 mod probe;
+mod silences;
 mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ pub use self::balance::{balance_conditions, describe_work, open_goals};
 pub use self::gather::{controller_state, describe_rejections, diagnose};
 pub use self::mirrors::add_mirrors;
 pub use self::probe::probe;
+pub use self::silences::{SILENCED_WARNINGS, Silences};
 pub use self::trial::{check_identity, trial};
 use super::explain::{Finding, Severity};
 use crate::telemetry::text::counted;
@@ -192,6 +194,18 @@ impl Diagnosis {
         self.items.entry(code).or_default().push(item);
     }
 
+    /// Adds the response to [`ReportQuery::Warnings`], and removes the warnings that the operator has silenced. It must be the last step.
+    pub fn add_warnings(&mut self, mut report: NodeReport) {
+        // A warning that only a newer release knows must not make the status unknown.
+        report.notices.0.retain(|name, _| Code::named(name).is_some());
+        self.add_report(None, report.notices);
+        let silences = Silences::new(&report.silenced);
+        self.items.retain(|code, items| {
+            items.retain(|item| !silences.covers(*code, item));
+            !items.is_empty()
+        });
+    }
+
     pub fn has(&self, code: Code) -> bool {
         self.items.contains_key(&code)
     }
@@ -203,9 +217,7 @@ impl Diagnosis {
     pub fn status(&self) -> Status {
         if !self.codes(Severity::Problem).is_empty() {
             Status::Unhealthy
-        } else if self.responding.is_empty()
-            || [Code::Incomplete, Code::LimitedEvidence, Code::TrialSkipped].iter().any(|it| self.has(*it))
-        {
+        } else if self.responding.is_empty() || self.items.keys().any(|code| code.is_missing_evidence()) {
             Status::Unknown
         } else {
             Status::Healthy
@@ -239,12 +251,9 @@ impl Diagnosis {
                 Code::NodeExited => items.iter().find_map(|it| exits::runbook_of(it)),
                 _ => None,
             };
-            let runbook = named
-                .or(info.runbook)
-                .map(|page| format!(" See docs/runbooks/{page}.md."))
-                .unwrap_or_default();
-            let (cause, next_step) = (format!("{}.", info.cause), format!("{}{runbook}", info.next_step));
-            Finding::new(info.name, info.severity, cause, evidence, next_step)
+            let next_step =
+                format!("{} See docs/runbooks/{}.md.", info.next_step, named.unwrap_or(info.runbook));
+            Finding::new(info.name, info.severity, format!("{}.", info.cause), evidence, next_step)
         });
         findings.collect()
     }

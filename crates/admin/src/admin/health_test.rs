@@ -100,7 +100,7 @@ fn every_code_is_documented_with_its_severity_and_runbook() {
     for info in Code::ALL.iter().map(|code| code.info()) {
         let start = format!("| `{}` | {} |", info.name, info.severity.name());
         let row = page.lines().find(|line| line.starts_with(&start));
-        assert!(row.is_some_and(|row| row.contains(info.runbook.unwrap_or_default())), "{start}");
+        assert!(row.is_some_and(|row| row.contains(info.runbook)), "{start}");
     }
 }
 

@@ -63,7 +63,7 @@ impl Runbook {
     pub fn find(name: &str) -> Result<&'static Runbook, AdminError> {
         let file = name.rsplit('/').next().unwrap_or_default();
         let stem = file.split(['.', '#']).next().filter(|it| !it.is_empty()).unwrap_or(INDEX);
-        let of_code = super::health::Code::named(stem).and_then(|code| code.info().runbook);
+        let of_code = super::health::Code::named(stem).map(|code| code.info().runbook);
         let found = RUNBOOKS.iter().find(|it| it.name.eq_ignore_ascii_case(of_code.unwrap_or(stem)));
         found.ok_or_else(|| {
             let names: Vec<_> = RUNBOOKS.iter().map(|it| it.name).filter(|it| *it != INDEX).collect();
@@ -94,7 +94,9 @@ mod tests {
             assert_eq!(page.map(|it| format!("{}.md", it.name)).ok(), Some(file), "add it to RUNBOOKS");
         }
         for info in Code::ALL.iter().map(|code| code.info()) {
-            assert_eq!(Runbook::find(info.name).ok().map(|it| it.name), info.runbook, "{}", info.name);
+            let page = Runbook::find(info.name).unwrap();
+            assert_eq!(page.name, info.runbook);
+            assert!(page.text.contains(&format!("`{}`", info.name)), "{} must name {}", page.name, info.name);
         }
         assert_eq!(Runbook::find("").unwrap().name, INDEX);
     }

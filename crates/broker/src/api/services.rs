@@ -6,6 +6,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use super::cluster::connection_limit::ConnectionWaits;
+use super::cluster::disk_space::DiskSpace;
 use crate::balancer::Balancer;
 use crate::mirror::Mirroring;
 #[cfg(feature = "schema-registry")]
@@ -15,6 +17,10 @@ use crate::schema_registry::SchemaRegistry;
 /// and the HTTP listeners serve before that.
 #[derive(Default)]
 pub struct Services {
+    pub connection_waits: ConnectionWaits,
+    pub disk_space: DiskSpace,
+    /// The warnings about the configuration that the node logged at its start.
+    pub start_warnings: Vec<String>,
     balancer: OnceLock<Arc<Balancer>>,
     mirroring: OnceLock<Arc<Mirroring>>,
     #[cfg(feature = "schema-registry")]
@@ -22,6 +28,10 @@ pub struct Services {
 }
 
 impl Services {
+    pub fn new(start_warnings: Vec<String>) -> Services {
+        Services { start_warnings, ..Services::default() }
+    }
+
     pub fn balancer(&self) -> Option<&Arc<Balancer>> {
         self.balancer.get()
     }

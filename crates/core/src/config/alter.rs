@@ -218,8 +218,9 @@ fn check_broker_keys(resource: Resource, current: &Props, next: &Props) -> Resul
             };
             return Err(ConfigError::Value { key: key.clone(), value: one_line(text), why });
         }
-        // The value would apply only while this broker happens to plan the moves.
-        if resource == Resource::Broker && key.starts_with("cluster.balance.") {
+        // The value would apply only while this broker happens to plan the moves, or to run the diagnosis.
+        if resource == Resource::Broker && (key.starts_with("cluster.balance.") || key.starts_with("health."))
+        {
             return Err(ConfigError::Request(format!("{key} can be set only for all brokers")));
         }
         security_check::check_change(key, text)?;

@@ -112,6 +112,8 @@ pub struct Layers {
     file: Arc<Props>,
     cluster: Arc<Props>,
     broker: Arc<Props>,
+    /// The keys of `file` that hold a default of the command, which no user has written.
+    built_in: Arc<BTreeSet<String>>,
     /// The `-D` options of `KAFKA_OPTS`.
     system: Arc<Props>,
     /// The environment variables, for references in dynamic settings.
@@ -180,6 +182,26 @@ impl Layers {
     /// The same file under other dynamic values: those for all brokers, and those for this one.
     pub fn with_dynamic(&self, cluster: Props, broker: Props) -> Layers {
         Layers { cluster: Arc::new(cluster), ..self.with_broker(broker) }
+    }
+
+    /// The same with every key of the file's layer that `stated` lacks marked as a default of the command.
+    #[doc(hidden)]
+    pub fn with_stated(&self, stated: &Props) -> Layers {
+        let built_in = self.file.keys().filter(|key| !stated.contains_key(*key)).cloned();
+        Layers { built_in: Arc::new(built_in.collect_btree()), ..self.clone() }
+    }
+
+    /// The keys whose values in the file have no effect, because a dynamic setting differs from them. Keys that can change only for one
+    /// broker are left out: key stores are rotated that way.
+    #[doc(hidden)]
+    pub fn overridden_file_keys(&self) -> Vec<(&'static str, Source)> {
+        let stated = self.file_entries().filter(|(key, _)| !self.built_in.contains(*key));
+        let overridden = stated.filter_map(|(key, text)| {
+            let property = broker::property(key).filter(|it| it.update == Update::ClusterWide)?;
+            let (winner, source) = self.lookup(key)?;
+            (property.parse(winner).ok() != property.parse(text).ok()).then_some((property.name, source))
+        });
+        overridden.collect()
     }
 
     /// The same with the Java system properties that `KAFKA_OPTS` sets.

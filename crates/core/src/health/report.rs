@@ -38,6 +38,14 @@ pub enum ReportQuery {
     TopicCreation,
     /// The broker's last warnings and errors about this topic. Without one, its last errors.
     LogLines(Option<String>),
+    /// The broker returns the warnings that concern the whole cluster, and `silenced`.
+    Warnings,
+    /// The checksums of the settings that brokers must agree on. Only nodes get them.
+    Settings,
+    /// This broker is at `max.connections`, for this cause. Only nodes may send it.
+    AtConnectionLimit(NodeId, String),
+    /// The condition of this broker if it is known to be at `max.connections`, where it cannot be asked itself.
+    ConnectionLimitOf(NodeId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -67,6 +75,9 @@ pub struct NodeReport {
     pub plan: Option<TrialPlan>,
     pub failures: Vec<BrokerFailure>,
     pub log_lines: Vec<String>,
+    pub settings: BTreeMap<String, u32>,
+    /// The value of `health.silenced.warnings`.
+    pub silenced: String,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -370,7 +370,7 @@ metrics! {
         GROUPS_COMPLETING: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance" [];
         /// Groups of every protocol.
         GROUPS_BY_TYPE: Gauge "ottla_groups" [protocol, state];
-        /// The age of the batch with the first unconsumed record, or 0 if there is none.
+        /// The age of the first unconsumed batch outside aborted and open transactions, or 0 if there is none.
         GROUP_LAG_SECONDS: Gauge "ottla_consumergroup_lag_seconds" [consumergroup, topic, partition];
         /// Committed offsets without series, because of metrics.consumer.lag.max.series.
         OMITTED_OFFSETS: Gauge "ottla_consumergroup_omitted_offsets" [];
@@ -446,6 +446,8 @@ metrics! {
         BROKER_STATE: Gauge "kafka_server_kafkaserver_brokerstate" [];
         /// 1, with the version as the label.
         BUILD_INFO: Gauge "ottla_build_info" [version];
+        /// 1 if the node's last diagnosis has this [finding](findings.md#as-a-metric), otherwise 0.
+        HEALTH_FINDINGS: Gauge "ottla_health_findings" [code, severity, runbook];
         /// When a certificate in a listener's key store expires, as a Unix time.
         CERTIFICATE_EXPIRY: Gauge "ottla_certificate_expiry_timestamp_seconds" [listener, subject];
         /// CPU time.

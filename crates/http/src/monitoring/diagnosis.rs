@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join4};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::health::sample_quorum_within;
@@ -13,7 +13,7 @@ use crate::admin::health::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
     QuorumProblem, ReportQuery, VOTER_LAG_MAX_MS,
 };
-use crate::api::cluster::{controller_report, node_report};
+use crate::api::cluster::{controller_report, node_report, warnings};
 use crate::api::{Broker, Services};
 use crate::config::endpoint::SecurityProtocol;
 use crate::types::{NodeId, Offset};
@@ -66,25 +66,34 @@ impl Monitor {
             return Arc::clone(diagnosis);
         }
         last.wait_to_start().await;
-        let mut diagnosis = Box::pin(diagnose(broker, self)).await;
-        if let Some(trial) = self.trial.get() {
-            Box::pin(trial.run(&mut diagnosis)).await;
-        }
-        let diagnosis = Arc::new(diagnosis);
+        let diagnosis = Arc::new(Box::pin(diagnose(broker, self, Scope::Cluster)).await);
         last.finished = Some((Instant::now(), Arc::clone(&diagnosis)));
         diagnosis
     }
 }
 
-async fn diagnose(broker: &Broker, monitor: &Monitor) -> Diagnosis {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Cluster,
+    /// The metadata, the quorum and this node's own state, with no request to another broker.
+    Node,
+}
+
+pub(super) async fn diagnose(broker: &Broker, monitor: &Monitor, scope: Scope) -> Diagnosis {
     let (me, image) = (broker.config.node_id, broker.image());
     let mut checks = vec![check_broker(broker, monitor, me)];
-    for other in image.brokers().unfenced().filter(|it| it.id != me) {
+    for other in image.brokers().unfenced().filter(|it| it.id != me && scope == Scope::Cluster) {
         checks.push(check_broker(broker, monitor, other.id));
     }
     let metadata = timeout(CHECK_TIMEOUT, node_report::metadata_problems(broker));
-    let ((controller, causes), metadata, mut brokers) =
-        join3(check_quorum(broker), metadata, join_all(checks)).await;
+    let warnings = async {
+        match scope {
+            Scope::Cluster => warnings::of_cluster(broker).await,
+            Scope::Node => warnings::only_silences(broker),
+        }
+    };
+    let ((controller, causes), metadata, mut brokers, warnings) =
+        join4(check_quorum(broker), metadata, join_all(checks), warnings).await;
     brokers.sort_by_key(|(id, _)| *id);
     let metadata = metadata.ok().flatten();
     let failed_checks =
@@ -96,6 +105,18 @@ async fn diagnose(broker: &Broker, monitor: &Monitor) -> Diagnosis {
         failed_checks,
     });
     diagnosis.add_report(None, causes);
+    if let Some(trial) = monitor.trial.get().filter(|_| scope == Scope::Cluster) {
+        Box::pin(trial.run(&mut diagnosis)).await;
+        // The trial's own connection may be the first that waits.
+        if !diagnosis.has(Code::ConnectionLimitReached) {
+            for id in image.brokers().iter().map(|it| it.id) {
+                if let Some(cause) = monitor.services.connection_waits.cause_at(broker, id) {
+                    diagnosis.add(Code::ConnectionLimitReached, format!("broker {id}: {cause}"));
+                }
+            }
+        }
+    }
+    diagnosis.add_warnings(warnings);
     diagnosis
 }
 
@@ -121,7 +142,11 @@ async fn check_broker(broker: &Broker, monitor: &Monitor, id: NodeId) -> (NodeId
     let failure = if broker.config.is_broker { Code::BrokersUnreachable } else { Code::LimitedEvidence };
     let request = ReportQuery::Conditions.request();
     let response = broker.brokers.call(id, "health", 0, &request, Instant::now() + CHECK_TIMEOUT).await;
-    (id, response.map(|response| Conditions::of(&response)).map_err(|error| (failure, error.to_string())))
+    let evidence = response.map(|response| Conditions::of(&response)).map_err(|error| {
+        let limit = monitor.services.connection_waits.cause_at(broker, id);
+        limit.map_or_else(|| (failure, error.to_string()), |cause| (Code::ConnectionLimitReached, cause))
+    });
+    (id, evidence)
 }
 
 fn is_plaintext(broker: &Broker, id: NodeId) -> bool {

@@ -1,14 +1,13 @@
 //! The health checks: whether this node is ready, and whether it may stop.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{Monitor, NodeState};
 use crate::api::Broker;
+use crate::api::cluster::node_report::min_isr_of;
 use crate::config::Layers;
-use crate::metadata::configs::ConfigResource;
 use crate::metadata::{MetadataImage, Partition};
 use crate::schema::api::DescribeQuorumRequest;
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
@@ -108,12 +107,9 @@ fn classify<const N: usize>(
     layers: &Layers,
     classify: impl Fn(&Partition, usize) -> [bool; N],
 ) -> [Affected; N] {
-    const KEY: &str = "min.insync.replicas";
-    let default = usize::try_from(layers.number(KEY)).unwrap_or(1);
     let mut classes = std::array::from_fn(|_| Affected::default());
     for topic in image.topics().iter() {
-        let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name))).get(KEY);
-        let min_isr = own.and_then(|value| value.trim().parse().ok()).unwrap_or(default);
+        let min_isr = min_isr_of(image, layers, &topic.name);
         for (index, partition) in topic.iter() {
             let applies = classify(partition, partition.effective_min_isr(min_isr));
             for (class, _) in classes.iter_mut().zip(applies).filter(|(_, applies)| *applies) {

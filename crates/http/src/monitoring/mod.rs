@@ -6,11 +6,12 @@
 mod catalog;
 mod collect;
 pub mod diagnosis;
-mod disks;
 mod exposition;
+mod findings;
 pub(crate) mod health;
 mod in_sync;
 mod lag;
+mod log_sizes;
 mod snapshot;
 mod transactions;
 mod trial;
@@ -20,10 +21,11 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use self::disks::Disks;
 pub(crate) use self::exposition::Encoding;
+use self::findings::Findings;
 use self::in_sync::InSyncCheck;
 use self::lag::Lag;
+use self::log_sizes::LogSizes;
 use self::snapshot::Snapshot;
 use self::transactions::TransactionsReport;
 use self::window::Window;
@@ -54,7 +56,8 @@ pub struct Monitor {
     trial: OnceLock<trial::NodeTrial>,
     request_memory: OnceLock<Box<dyn Fn() -> RequestMemoryUsage + Send + Sync>>,
     diagnosis: diagnosis::LastDiagnosis,
-    disks: Disks,
+    findings: Findings,
+    log_sizes: LogSizes,
     in_sync: InSyncCheck,
     lag: Lag,
     transactions: Mutex<TransactionsReport>,
@@ -74,7 +77,8 @@ impl Monitor {
             trial: OnceLock::new(),
             request_memory: OnceLock::new(),
             diagnosis: diagnosis::LastDiagnosis::default(),
-            disks: Disks::default(),
+            findings: Findings::default(),
+            log_sizes: LogSizes::default(),
             in_sync: InSyncCheck::default(),
             lag: Lag::default(),
             transactions: Mutex::default(),
@@ -87,7 +91,9 @@ impl Monitor {
     pub fn attach(self: &Arc<Self>, env: &Env, broker: &Arc<Broker>, to_brokers: &Arc<dyn Net>) {
         self.trial.get_or_init(|| trial::NodeTrial::new(env, broker, to_brokers));
         let broker = self.broker.get_or_init(|| Arc::clone(broker));
-        self.disks.start(env, broker);
+        self.log_sizes.start(env);
+        let monitor = Arc::clone(self);
+        env.tasks.spawn("findings", async move { monitor.findings.run(&monitor).await });
         if broker.config.is_broker {
             let (monitor, coordinator) = (Arc::clone(self), Arc::clone(broker));
             env.tasks.spawn("transaction metrics", async move {
@@ -117,6 +123,7 @@ impl Monitor {
     /// Returns all series in Prometheus's text format, or `None` while the node is starting or stopping.
     pub(crate) async fn scrape(self: &Arc<Self>, encoding: Encoding) -> Option<Vec<u8>> {
         let (monitor, broker) = (Arc::clone(self), Arc::clone(self.broker.get()?));
+        self.findings.on_scrape();
         let mirrors = node_report::mirror_report(&self.services).await.unwrap_or_default();
         // The thread keeps the turn, because it goes on if the client disconnects.
         let turn = Arc::clone(&self.scraping).lock_owned().await;

@@ -62,7 +62,7 @@ impl Snapshot {
             });
             replicas.push((Arc::clone(&topic.name), statuses.collect()));
         }
-        monitor.disks.measure_logs(unmeasured);
+        monitor.log_sizes.measure(unmeasured);
         let controller = broker.controller.stats();
         let histogram = |pick: fn(&ControllerStats) -> Histogram| controller.map(pick).unwrap_or_default();
         let now = Arc::new(Totals {

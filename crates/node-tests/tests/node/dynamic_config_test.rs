@@ -54,6 +54,8 @@ enum Shows {
     Tiering,
     /// In the balancer's next round, which reads it from the layers; has tests of its own.
     Balancing,
+    /// In the next diagnosis, which reads it from the layers; has tests of its own.
+    Health,
     /// It is refused, for listeners do not change while the node runs.
     Refused,
 }
@@ -73,6 +75,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("errors.deadletterqueue.auto.create.topics.enable", "true", Shows::ShareGroups),
     ("errors.deadletterqueue.topic.name.prefix", "dead.", Shows::ShareGroups),
     ("follower.fetch.last.tiered.offset.enable", "true", Shows::Tiering),
+    ("health.silenced.warnings", "RACKS_INCOMPLETE", Shows::Health),
     ("group.consumer.assignment.interval.ms", "5", Shows::ConsumerGroups),
     ("group.share.assignment.interval.ms", "5", Shows::ShareGroups),
     ("group.streams.assignment.interval.ms", "5", Shows::ConsumerGroups),
@@ -189,6 +192,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::Metrics
         | Shows::Tiering
         | Shows::Balancing
+        | Shows::Health
         | Shows::Refused => String::new(),
     }
 }
@@ -211,7 +215,7 @@ fn what_changes_while_the_node_runs_is_seen() {
             let per_broker = broker::update_mode(key) == Some(Update::PerBroker);
             // All brokers must have the same while eligible leader replicas are on, and some value.
             let is_min_isr = *key == "min.insync.replicas";
-            let of_all = is_min_isr || *shows == Shows::Balancing;
+            let of_all = is_min_isr || matches!(shows, Shows::Balancing | Shows::Health);
             let take_back = if is_min_isr { (*key, SET, "1") } else { (*key, DELETE, "") };
             for broker in if per_broker {
                 &["1"][..]

@@ -99,7 +99,8 @@ pub fn assemble(
     environment: &Environment,
 ) -> Result<Setup, CliError> {
     let system = system_properties::parse(environment.get("KAFKA_OPTS").map_or("", String::as_str));
-    let layers = Layers::new(props).with_system_properties(system).with_environment(environment);
+    let layers =
+        Layers::new(props).with_stated(stated).with_system_properties(system).with_environment(environment);
     let mut config = BrokerConfig::new(&layers)?;
     let security_warnings = security_check::check_file(&layers, &config, stated)?;
     remote_storage::check_url(&layers)?;

@@ -142,7 +142,9 @@ impl Export {
     }
 
     async fn broker_defaults(&mut self, client: &AdminClient) -> Result<Value, AdminError> {
-        let settings = only(configs::describe(client, ConfigKind::Broker, &[String::new()]).await?)??;
+        let mut settings = only(configs::describe(client, ConfigKind::Broker, &[String::new()]).await?)??;
+        // The controller of a single node stores this value by itself, and it would weaken a larger cluster.
+        settings.retain(|it| it.key != "min.insync.replicas" || it.value.as_deref() != Some("1"));
         Ok(self.config("the broker defaults", settings).into())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
@@ -38,7 +38,9 @@ pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
     };
     let (nodes, metadata) = within(client, SLOW, Box::pin(reading)).await?;
     let online = nodes.iter().filter(|node| !node.is_fenced && !metadata.brokers_down.contains(&node.id));
-    let brokers = join_all(online.map(|node| check_broker(client, node.id))).await;
+    let checks = join_all(online.map(|node| check_broker(client, node.id)));
+    let warnings = within(client, CHECK_TIMEOUT, query(client, Target::Any, &ReportQuery::Warnings));
+    let (brokers, warnings) = Box::pin(join(checks, warnings)).await;
     let controller = controller_state(client).await;
     let problem = controller.problem();
     let mut diagnosis = Diagnosis::of(Evidence { controller, metadata, brokers, failed_checks });
@@ -47,6 +49,10 @@ pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
     }
     Box::pin(super::trial(client, &mut diagnosis)).await;
     describe_rejections(client, &mut diagnosis).await;
+    match warnings {
+        Ok(response) => diagnosis.add_warnings(NodeReport::of(&response).unwrap_or_default()),
+        Err(error) => diagnosis.add(Code::Incomplete, format!("warnings: {error}")),
+    }
     Ok(diagnosis)
 }
 
@@ -110,7 +116,12 @@ async fn check_broker(client: &AdminClient, id: NodeId) -> (NodeId, BrokerEviden
     let mut conditions = match response {
         Ok(response) => Conditions::of(&response),
         Err(AdminError::Unreachable(why) | AdminError::Disconnected(why)) => {
-            return (id, Err((Code::BrokersUnreachable, why)));
+            let limit = client.connection_limit_of(id).await;
+            return (
+                id,
+                Err(limit
+                    .map_or((Code::BrokersUnreachable, why), |cause| (Code::ConnectionLimitReached, cause))),
+            );
         }
         Err(error) => return (id, Err((Code::Incomplete, error.to_string()))),
     };

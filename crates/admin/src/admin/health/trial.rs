@@ -33,7 +33,7 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 /// Adds the outcome of the trial to a diagnosis that has the known causes.
 pub async fn trial(client: &AdminClient, diagnosis: &mut Diagnosis) {
     // Requests anywhere may wait for the missing node or the disk, and the cluster is unhealthy already.
-    if [Code::NoActiveController, Code::BrokersUnreachable, Code::DiskHung]
+    if [Code::NoActiveController, Code::BrokersUnreachable, Code::ConnectionLimitReached, Code::DiskHung]
         .iter()
         .any(|it| diagnosis.has(*it))
     {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join3;
 
-use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access};
+use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access, warnings};
 use crate::admin::health::{Code, Conditions, MetadataProblems, NodeReport, ReportQuery, balance_conditions};
 use crate::admin::text::duration;
 use crate::api::operations::describe_mirrors::hide_denied_names;
@@ -17,12 +17,15 @@ use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::schema::mirror::{BrokerMirrorReport, TopicState};
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{CollectBTree, Ms};
+use crate::types::{CollectBTree, Ms, TopicName};
 
 pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeReport {
     let broker = &*cx.broker;
-    // The partitions of a transaction need more than Describe on the cluster, so only nodes get them.
-    let is_for_users = !matches!(query, ReportQuery::Transactions(_));
+    // The partitions of a transaction and the settings need more than Describe on the cluster, so only nodes get them.
+    let is_for_users = !matches!(
+        query,
+        ReportQuery::Transactions(_) | ReportQuery::Settings | ReportQuery::AtConnectionLimit(..)
+    );
     let is_allowed = (is_for_users && cx.is_allowed(Operation::Describe, Resource::Cluster))
         || cx.is_allowed(Operation::ClusterAction, Resource::Cluster);
     // A caller that is denied must still learn which RPCs it may send without losing its connection.
@@ -38,7 +41,15 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
             let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
             let stats = cx.connection.stats.as_ref().map(|it| &*it.node);
             report.conditions = conditions_for(broker, cx.services(), cx.security(), stats, user).await;
-            report.notices = notices(cx.services());
+            report.notices = notices(broker, cx.services());
+        }
+        ReportQuery::Warnings => report = Box::pin(warnings::of_cluster(broker)).await,
+        ReportQuery::Settings => report.settings = warnings::settings::checksums(&broker.layers.load()),
+        ReportQuery::AtConnectionLimit(id, cause) => {
+            cx.services().connection_waits.on_announcement(broker, id, cause)
+        }
+        ReportQuery::ConnectionLimitOf(id) => {
+            cx.services().connection_waits.add_condition(&mut report.conditions, broker, id)
         }
         ReportQuery::TrialPlan => report.plan = Some(health_trial::plan(cx)),
         ReportQuery::ShareCoordinator => report.failures = health_trial::ask_share_coordinator(broker).await,
@@ -93,14 +104,16 @@ pub async fn conditions(
     stats: &RequestStats,
 ) -> Conditions {
     let mut conditions = conditions_for(broker, services, security, Some(stats), None).await;
-    conditions.0.extend(notices(services).0);
+    conditions.0.extend(notices(broker, services).0);
     conditions
 }
 
-/// Only the planning broker has any.
-fn notices(services: &Services) -> Conditions {
+fn notices(broker: &Broker, services: &Services) -> Conditions {
+    // Only the planning broker has a status.
     let status = services.balancer().and_then(|it| it.latest_status());
-    status.map(|it| balance_conditions(&it)).unwrap_or_default()
+    let mut notices = status.map(|it| balance_conditions(&it)).unwrap_or_default();
+    warnings::add_own(&mut notices, broker, services);
+    notices
 }
 
 /// With a `user`, the problems of mirrors name no group that the user may not describe.
@@ -130,6 +143,7 @@ async fn conditions_for(
         None => conditions.add(Code::Incomplete, "the check of its mirrored partitions timed out"),
     }
     add_restores(&mut conditions, broker);
+    services.connection_waits.add_condition(&mut conditions, broker, broker.config.node_id);
     #[cfg(feature = "schema-registry")]
     if let Some(registry) = services.schema_registry() {
         let status = registry.status();
@@ -195,16 +209,20 @@ pub async fn metadata_problems(broker: &Broker) -> Option<MetadataProblems> {
     broker.tasks.run_blocking(move || scan_metadata(&image, &layers)).await
 }
 
-fn scan_metadata(image: &MetadataImage, layers: &Layers) -> MetadataProblems {
+pub fn min_isr_of(image: &MetadataImage, layers: &Layers, topic: &TopicName) -> usize {
     const KEY: &str = "min.insync.replicas";
-    let default = usize::try_from(layers.number(KEY)).unwrap_or(1);
+    let own = image.configs().of(&ConfigResource::topic(Arc::clone(topic))).get(KEY);
+    let own = own.and_then(|value| value.trim().parse().ok());
+    own.unwrap_or_else(|| usize::try_from(layers.number(KEY)).unwrap_or(1))
+}
+
+fn scan_metadata(image: &MetadataImage, layers: &Layers) -> MetadataProblems {
     let mut problems = MetadataProblems::default();
     problems.brokers_down.extend(image.brokers().iter().filter(|it| it.fenced).map(|it| it.id));
     let mut topics: Vec<_> = image.topics().iter().collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     for topic in topics {
-        let own = image.configs().of(&ConfigResource::topic(Arc::clone(&topic.name))).get(KEY);
-        let min_isr: usize = own.and_then(|value| value.trim().parse().ok()).unwrap_or(default);
+        let min_isr = min_isr_of(image, layers, &topic.name);
         for (index, it) in
             topic.iter().filter(|(_, it)| it.leader == NO_LEADER || it.isr.len() < it.replicas.len())
         {

@@ -13,6 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
 use super::{authorize, current_layers, dead_letters, key_stores, loggers};
+use crate::admin::health::{SILENCED_WARNINGS, Silences};
 use crate::api::RequestContext;
 use crate::api::controller_gate::{DEFAULT_WAIT, submit, unexpected};
 use crate::api::errors::{invalid_request, of_config};
@@ -346,6 +347,9 @@ fn check_broker_change(
         }
     }
     let next = changed_props(broker, kind, &current, changes, replaces)?;
+    if let Some(list) = next.get(SILENCED_WARNINGS).filter(|it| current.get(SILENCED_WARNINGS) != Some(it)) {
+        Silences::validate(list).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
+    }
     alter::validate(broker.layers, kind, &current, &next).map_err(|error| of_config(&error))
 }
 

@@ -21,6 +21,8 @@ properties! {
     "controller.quota.window.num", Int, Is("11"), AtLeast(1), ReadOnly;
     /// Length of such a window.
     "controller.quota.window.size.seconds", Int, Is("1"), AtLeast(1), ReadOnly;
+    /// Health warnings that are not reported, each as `CODE` or `CODE:SUBJECT`. The subject is a topic, a directory or a setting, and may end in `*`.
+    "health.silenced.warnings", List, Is(""), Any, ClusterWide;
     /// Whether the console takes credentials over HTTP without TLS from other machines, as behind a proxy that terminates TLS.
     "http.console.allow.plaintext.login", Boolean, Is("false"), Any, ReadOnly;
     /// Whether the console of a cluster without authentication serves other machines. Any client that reaches it can change everything.

@@ -1,7 +1,8 @@
-//! The series of the process, its disks and its certificates.
+//! The series of the process, its disks, its certificates and its findings.
 
 use std::fmt;
 
+use crate::admin::health::Code;
 use crate::env::process::ProcessUsage;
 use crate::monitoring::catalog as metric;
 use crate::monitoring::exposition::Exposition;
@@ -24,11 +25,20 @@ pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Resul
         value.map_or(Ok(()), |value| out.single(metric, value))?;
     }
 
-    let spaces = snapshot.monitor.disks.spaces();
+    let spaces = snapshot.monitor.services.disk_space.current();
     let mut free = out.family(metric::DISK_FREE)?;
     spaces.iter().try_for_each(|(dir, space)| free.sample(&[Text(dir)], space.free_bytes))?;
     let mut size = out.family(metric::DISK_SIZE)?;
     spaces.iter().try_for_each(|(dir, space)| size.sample(&[Text(dir)], space.total_bytes))?;
+
+    if let Some(found) = snapshot.monitor.findings.current() {
+        let mut family = out.family(metric::HEALTH_FINDINGS)?;
+        for code in Code::ALL {
+            let info = code.info();
+            let labels = [Text(info.name), Text(info.severity.name()), Text(info.runbook)];
+            family.sample(&labels, found.contains(code))?;
+        }
+    }
 
     let mut expiry = out.family(metric::CERTIFICATE_EXPIRY)?;
     for (name, listener) in &snapshot.monitor.security.listeners {

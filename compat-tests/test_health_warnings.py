@@ -1,0 +1,161 @@
+"""Health warns of what will become an outage, and every finding is a metric that an alert covers."""
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from rig import places
+from rig.admin import create_coordinator_topics, create_topics
+from rig.broker import Broker, free_port
+from rig.cluster import Cluster
+from rig.diagnosis import until_diagnosed, until_shown
+from rig.network import Network
+from rig.prometheus import MONITORING, enable_http, node_get, promtool, samples
+from rig.wait import until
+from test_cli_resources import Cli
+from test_health_trial import health
+
+pytestmark = pytest.mark.ottla_only("it has no HTTP listener")
+
+
+def monitored(cluster: Cluster) -> Cli:
+    for node in cluster.nodes:
+        enable_http(node)
+    cluster.start()
+    return Cli("-b", cluster.node(1).bootstrap)
+
+
+def metric_codes(node: Broker, **labels: str) -> set[str] | None:
+    series = samples(node_get(node, "/metrics").body, "ottla_health_findings", **labels)
+    return {it["code"] for it, value in series if value} if series else None
+
+
+def silence(cli: Cli, entries: str, status: int = 0) -> subprocess.CompletedProcess[str]:
+    return cli.run("configs", "set", "--broker-defaults", "--append", f"health.silenced.warnings={entries}", status=status)
+
+
+def test_a_default_node_has_no_warning(tmp_path: Path) -> None:
+    port, log = free_port(), tmp_path / "node.log"
+    listeners = f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{(controller := free_port())}"
+    overrides = [listeners, f"controller.quorum.voters=1@127.0.0.1:{controller}", "http.listener=", "schema.registry.listener="]
+    with open(log, "wb") as out:
+        node = subprocess.Popen([places.OTTLA, "start", "-d", tmp_path / "data", *(f"-o{it}" for it in overrides)], stdout=out, stderr=out, env={})
+    try:
+        until("the node runs", lambda: "RECOVERY to RUNNING" in log.read_text())
+        cli = Cli("-b", f"127.0.0.1:{port}")
+        cli.run("topics", "create", "orders")
+        cli.run("configs", "set", "--broker-defaults", "acks.all.durability=fsync")
+        assert health(cli) == ("healthy", {})
+    finally:
+        node.kill()
+        node.wait()
+
+
+def test_risks_are_warnings_in_every_view_until_they_are_resolved_or_silenced(ends) -> None:
+    cluster = ends(Cluster("warnings", controllers=1, properties={"offsets.topic.replication.factor": 1}))
+    first, second, third = cluster.nodes
+    first.properties |= {"broker.rack": "a", "num.partitoins": 3}
+    second.properties |= {"num.io.threads": 16}
+    third.properties |= {"log.retention.hours": 1}
+    cli = monitored(cluster)
+    create_coordinator_topics(first)
+    create_topics(cluster, *(f"scratch-{number}" for number in range(25)), replicas=1)
+    create_topics(cluster, "strict", replicas=3, config={"min.insync.replicas": "3"})
+    create_topics(cluster, "safe", replicas=3)
+    codes = {"TOPICS_AT_RISK", "RACKS_INCOMPLETE", "SETTINGS_DIFFER", "SETTING_IGNORED"}
+    assert until_diagnosed(first, *codes) == codes
+    assert metric_codes(first) is None, "nothing is checked before the first scrape"
+    until("the metric has the warnings", lambda: metric_codes(first) == codes)
+
+    silence(cli, "TOPICS_AT_RISK:scratch-*")
+    until("the other topics are named", lambda: "strict" in health(cli)[1]["TOPICS_AT_RISK"])
+    status, found = health(cli)
+    assert status == "healthy"
+    assert found["TOPICS_AT_RISK"].splitlines() == ["__consumer_offsets has one replica", "strict needs all 3 replicas for min.insync.replicas"]
+    assert found["RACKS_INCOMPLETE"] == "no broker.rack on brokers [2,3]"
+    assert found["SETTINGS_DIFFER"] == "log.retention.ms differs between brokers [1,2] and [3]"
+    assert re.fullmatch(r"broker 1: num.partitoins has no effect. Did you mean num.partitions\?\nbroker 2: num.io.threads has no effect: .*", found["SETTING_IGNORED"])
+
+    assert "cannot be silenced" in silence(cli, "OFFLINE_PARTITIONS", status=1).stderr
+    assert "not the code" in silence(cli, "RACKS", status=1).stderr
+    silence(cli, "RACKS_INCOMPLETE,SETTING_IGNORED:num.partitoins,SETTING_IGNORED:num.io.threads")
+    cli.run("configs", "set", "--broker-defaults", "log.retention.ms=86400000")
+    cli.run("configs", "delete", "--topic", "strict", "min.insync.replicas", "--yes")
+    assert until_diagnosed(first, without=codes - {"TOPICS_AT_RISK"}) == {"TOPICS_AT_RISK"}
+    for node in (second, third):
+        node.stop()
+        node.properties["broker.rack"] = "a"
+        node.write_config()
+        node.start()
+    cli.run("topics", "alter", "__consumer_offsets", "--replication-factor", 3, "--yes")
+    until_diagnosed(first, without=codes)
+
+    cli.run("configs", "set", "--broker-defaults", "min.insync.replicas=1")
+    until_shown(first, "broker 3: min.insync.replicas has no effect: a dynamic setting overrides it")
+
+
+@pytest.mark.disks
+@pytest.mark.parametrize(("free_megabytes", "evidence"), [(20, r"is 9\d% full"), (100, r"is [67]\d% full with .* at its present growth")])
+def test_a_disk_is_reported_before_it_is_full(ends, free_megabytes: int, evidence: str) -> None:
+    cluster = ends(Cluster("filling", nodes=1, controllers=1, disks=1, megabytes=300))
+    node, disk = cluster.node(1), cluster.node(1).disks[0]
+    cli = monitored(cluster)
+    assert health(cli) == ("healthy", {})
+    disk.fill(leave=free_megabytes << 20)
+    assert until_diagnosed(node, "DISK_NEARLY_FULL") == {"DISK_NEARLY_FULL"}
+    status, found = health(cli)
+    assert status == "healthy" and re.match(f"broker 1: {re.escape(str(disk.path))} {evidence}", found["DISK_NEARLY_FULL"]), found
+    silence(cli, f"DISK_NEARLY_FULL:{disk.path}")
+    until_diagnosed(node, without=["DISK_NEARLY_FULL"])
+
+
+@pytest.mark.network
+def test_a_firewalled_leader_is_a_problem_in_the_metric(ends) -> None:
+    network = Network()
+    with network.clients():
+        cluster = Cluster("firewalled", network=network)
+        try:
+            for node in cluster.nodes:
+                node.properties["http.listener"] = f"{node.host}:{free_port()}"
+                node.write_config()
+            cluster.start()
+            create_topics(cluster, "orders", assignment=[[3, 1, 2]])
+            network.cut_ports([cluster.node(3).port])
+            until("the metric has the problem", lambda: "BROKERS_UNREACHABLE" in (metric_codes(cluster.node(1), severity="problem") or ()))
+        finally:
+            cluster.end(keep=False)
+    network.end()
+
+
+@pytest.mark.prometheus
+def test_every_problem_and_warning_fires_one_alert(tmp_path: Path) -> None:
+    page, rules = (places.PACKAGE / "docs/reference/findings.md").read_text(), MONITORING / "alerts.yml"
+    # The rules of these codes also read a series that counts or names what is affected.
+    details = {
+        "NO_ACTIVE_CONTROLLER": "kafka_controller_kafkacontroller_activecontrollercount{",
+        "OFFLINE_PARTITIONS": "kafka_controller_kafkacontroller_offlinepartitionscount{",
+        "UNDER_MIN_ISR": "kafka_server_replicamanager_underminisrpartitioncount{",
+        "UNDER_REPLICATED": "kafka_server_replicamanager_underreplicatedpartitions{",
+        "LOG_DIRECTORY_FAILED": "kafka_log_logmanager_offlinelogdirectorycount{",
+        "MIRROR_FAILED": 'ottla_mirror_topic_state{state="FAILED",',
+        "MIRROR_STALLED": "ottla_mirror_retrying_partitions{",
+        "MIRROR_SWITCH_STUCK": 'ottla_mirror_topic_state{state="DRAINING",',
+        "MIRROR_SOURCE_WRITTEN": "ottla_mirror_written_after_promotion_records{",
+        "MIRROR_SYNC_FAILING": "ottla_mirror_sync_errors{",
+        "CERTIFICATE_EXPIRING": "ottla_certificate_expiry_timestamp_seconds{",
+    }
+    cases = []
+    for code, severity in re.findall(r"(?m)^\| `([A-Z_]+)` \| (problem|warning|info) \|", page):
+        series = [f'ottla_health_findings{{code="{code}",severity="{severity}",', *([details[code]] if code in details else [])]
+        count = 0 if severity == "info" or code == "TRIAL_SKIPPED" else 1
+        cases.append({
+            "name": code, "interval": "1m",
+            "input_series": [{"series": f'{it}job="ottla",instance="a"}}', "values": "2x60"} for it in series],
+            "promql_expr_test": [{"expr": 'count(ALERTS{alertstate="firing"}) or vector(0)', "eval_time": "1h", "exp_samples": [{"labels": "{}", "value": count}]}],
+        })
+    assert len(cases) > 50
+    (tmp_path / "cases.yml").write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": "15m", "tests": cases}))
+    checked = promtool("test", "rules", str(tmp_path / "cases.yml"))
+    assert checked.returncode == 0, (checked.stdout + checked.stderr).decode()
