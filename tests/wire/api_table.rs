@@ -16,12 +16,13 @@ fn range(versions: Versions) -> String {
 }
 
 fn table() -> String {
-    let mut table = "| Key | API | Versions | Kafka 4.4's |\n|---:|---|---|---|\n".to_owned();
+    let mut table = "| Key | API | Versions |\n|---:|---|---|\n".to_owned();
     for entry in APIS {
         let kafka = versions::api(entry.key).expect("what is served is an API of Kafka's");
         let served = Versions::new(*entry.versions.start(), *entry.versions.end());
         let (served, valid) = (range(served), range(kafka.versions));
-        writeln!(table, "| {} | {} | {served} | {valid} |", entry.key, kafka.name)
+        let difference = if served == valid { String::new() } else { format!(" (Kafka 4.4: {valid})") };
+        writeln!(table, "| {} | {} | {served}{difference} |", entry.key, kafka.name)
             .expect("a string takes it");
     }
     table

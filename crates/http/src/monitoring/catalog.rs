@@ -235,7 +235,7 @@ metrics! {
         /// Logs that keep expired tombstones or transaction markers until other replicas have compacted them.
         CLEANER_HELD_PARTITIONS: Gauge "ottla_log_cleaner_held_partitions" [];
     }
-    "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`; `Fetch` is the sum of those two. Quantiles and idle fractions cover the last one to two minutes, or more if scrapes are rarer." {
+    "Requests" "`request` is an API name, `FetchConsumer` or `FetchFollower`; `Fetch` is the sum of those two. Each `…timems` series also has a `_count`. Quantiles and idle fractions cover the last one to two minutes, or more if scrapes are rarer." {
         /// Completed requests.
         REQUESTS: Counter "kafka_network_requestmetrics_requests_total" [request, version];
         /// Error codes in responses, including NONE.
@@ -465,14 +465,17 @@ mod tests {
 
     fn page() -> String {
         let mut page = "# Metrics\n\n<!-- Generated from crates/http/src/monitoring/catalog.rs by `cargo dev regen`. -->\n\n\
-            `/metrics` serves these series. [Monitoring](../guides/monitoring.md) explains the setup and the limits.\n"
+            `/metrics` serves these series. [Monitoring](../guides/monitoring.md) explains the setup and the limits.\n\
+            Names that end in `_total` are counters, and those that end in `_duration_seconds` are histograms. The others are gauges or untyped.\n"
             .to_owned();
         for (title, intro, metrics) in SECTIONS {
             page += &format!("\n## {title}\n\n{intro}\n\n").replace("\n\n\n\n", "\n\n");
-            page += "| Name | Type | Labels | Meaning |\n|---|---|---|---|\n";
-            for Metric { name, kind, labels, help } in *metrics {
-                let kind = format!("{kind:?}").to_lowercase();
-                page += &format!("| `{name}` | {kind} | {} |{help} |\n", labels.join(", "));
+            page += "| Name | Labels | Meaning |\n|---|---|---|\n";
+            let listed: Vec<_> = metrics.iter().filter(|it| !it.name.ends_with("timems_count")).collect();
+            for synonyms in listed.chunk_by(|a, b| a.help == b.help && a.labels == b.labels) {
+                let names: Vec<_> = synonyms.iter().map(|it| format!("`{}`", it.name)).collect();
+                let (labels, help) = (synonyms[0].labels.join(", "), synonyms[0].help);
+                page += &format!("| {} | {labels} |{help} |\n", names.join(", "));
             }
         }
         page

@@ -5,40 +5,50 @@ use super::table::RULES;
 use super::{AccessRule, Check, Denial};
 use crate::api::On;
 use crate::api::registry::{APIS, PRIVATE};
-use crate::security::acl::ResourceType;
-use crate::types::ErrorCode;
 
 const BEGIN: &str = "<!-- access-rules -->\n";
 const END: &str = "<!-- /access-rules -->";
 
-fn outcome(check: &Check) -> String {
-    let error = match check.kind {
-        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
-        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
-        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
-        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
-        ResourceType::DelegationToken | ResourceType::User => ErrorCode::DelegationTokenAuthorizationFailed,
-    };
-    match check.denial {
-        Denial::Whole => error.name().to_owned(),
-        Denial::Each => format!("{} for the resource", error.name()),
-        Denial::Omitted => "the resource is omitted".to_owned(),
-        Denial::Next => "the next check decides".to_owned(),
-        Denial::Other(text) => text.to_owned(),
+/// The keys of ottla's own RPCs begin here. No other page lists them.
+const FIRST_PRIVATE_KEY: i16 = 10_000;
+
+/// The last three cells of each of a rule's rows.
+fn cells(rule: &AccessRule) -> Vec<String> {
+    if rule.checks.is_empty() {
+        return vec!["none | | |".to_owned()];
     }
+    let of_check = |check: &Check| {
+        let outcome = match check.denial {
+            Denial::Whole => "",
+            Denial::Each => "per resource",
+            Denial::Omitted => "omitted",
+            Denial::Next => "next check",
+            Denial::Other(text) => text,
+        };
+        format!("{} on {} | {} | {outcome} |", check.operation.name(), check.kind.title(), check.condition)
+    };
+    rule.checks.iter().map(of_check).collect()
 }
 
-fn rows(rule: &AccessRule) -> Vec<String> {
-    let api = format!("| {} | {} |", rule.key, crate::wire::versions::known(rule.key).unwrap().name);
-    if rule.checks.is_empty() {
-        return vec![format!("{api} none | | |\n")];
+/// APIs with the same checks share their rows.
+fn table() -> String {
+    let mut groups: Vec<(Vec<String>, Vec<String>)> = Vec::new();
+    for rule in RULES {
+        let name = crate::wire::versions::known(rule.key).unwrap().name;
+        let api =
+            if rule.key < FIRST_PRIVATE_KEY { name.to_owned() } else { format!("{name} ({})", rule.key) };
+        let rows = cells(rule);
+        match groups.iter().position(|(_, others)| *others == rows) {
+            Some(at) => groups[at].0.push(api),
+            None => groups.push((vec![api], rows)),
+        }
     }
-    let row = |(at, check): (usize, &Check)| {
-        let api = if at == 0 { &api } else { "| | |" };
-        let (operation, kind) = (check.operation.name(), check.kind.title());
-        format!("{api} {operation} on {kind} | {} | {} |\n", check.condition, outcome(check))
-    };
-    rule.checks.iter().enumerate().map(row).collect()
+    let mut table = "| APIs | Check | Applies to | If denied |\n|---|---|---|---|\n".to_owned();
+    for (apis, rows) in groups {
+        let mut first_cell = apis.join(", ");
+        table.extend(rows.iter().map(|row| format!("| {} | {row}\n", std::mem::take(&mut first_cell))));
+    }
+    table
 }
 
 /// CVE-2026-41115: the documentation named another operation than the one that the broker checked.
@@ -49,8 +59,7 @@ fn the_acl_page_lists_the_enforced_rules() {
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (found, after) = rest.split_once(END).unwrap();
-    let mut table = "| Key | API | Check | Applies to | If denied |\n|---:|---|---|---|---|\n".to_owned();
-    table.extend(RULES.iter().flat_map(rows));
+    let table = table();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
     } else {
