@@ -20,10 +20,12 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 TOPIC, PARTITION = "orders", "orders-0"
 # A record of this size has a segment to itself.
 LARGE = 600_000
-FINDINGS = re.findall(r"^\| `([A-Z_]+)` \| (problem|warning|info) \|(.*)", (DOCS / "reference/findings.md").read_text(), re.MULTILINE)
-PROBLEMS = {code for code, severity, _ in FINDINGS if severity == "problem"}
-# These codes send the operator to a runbook, so a wrong one misleads. The two exceptions are effects of many failures.
-CAUSES = {code for code, _, rest in FINDINGS if code in PROBLEMS and "runbooks/" in rest} - {"OFFLINE_PARTITIONS", "CONTROLLERS_LAGGING"}
+FINDINGS = re.findall(r"^\| `([A-Z_]+)` \| (problem|warning|info) \|", (DOCS / "reference/findings.md").read_text(), re.MULTILINE)
+PROBLEMS = {code for code, severity in FINDINGS if severity == "problem"}
+# These problems accompany many failures. Each of the others names a cause, so a wrong one misleads the operator.
+EFFECTS = {"NODE_STARTING", "BROKERS_DOWN", "BROKERS_UNREACHABLE", "CONTROLLERS_LAGGING", "OFFLINE_PARTITIONS", "UNREADABLE_PARTITIONS",
+           "UNDER_MIN_ISR", "UNDER_REPLICATED", "TRIAL_FAILED"}
+CAUSES = PROBLEMS - EFFECTS
 
 
 def quotes(text: str) -> list[str]:

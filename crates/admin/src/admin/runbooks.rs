@@ -21,6 +21,10 @@ macro_rules! runbooks {
 pub static RUNBOOKS: &[Runbook] = runbooks![
     "README",
     "backup-failing",
+    "broker-down",
+    "certificate-expiring",
+    "checks-incomplete",
+    "clients-failing",
     "controller-addresses-changed",
     "controller-disk-lost",
     "controller-log-corrupt",
@@ -52,10 +56,13 @@ pub static RUNBOOKS: &[Runbook] = runbooks![
     "restore-stray-log",
     "restore-unfinished",
     "schemas-unavailable",
+    "settings-ignored",
     "site-lost",
     "stray-remote-segments",
     "too-many-open-files",
+    "topics-at-risk",
     "two-quorums",
+    "under-replicated",
 ];
 
 impl Runbook {

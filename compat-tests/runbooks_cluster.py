@@ -1,0 +1,151 @@
+"""The runbooks for brokers that are down or behind, failing clients, and the warnings of health. Node 1 is the controller."""
+import json
+import shlex
+import socket
+from contextlib import ExitStack, closing
+
+from confluent_kafka import Consumer, TopicPartition
+
+from rig.admin import create_coordinator_topics
+from rig.broker import free_port
+from rig.identities import CertificateAuthority
+from rig.runbook import PARTITION, TOPIC, Runbook, reconfigure
+from rig.wait import until
+
+
+def findings(book: Runbook, append: str = "") -> dict[str, str]:
+    """The evidence of each code that the page's health command reports."""
+    report = json.loads(book.run("cluster health", append=f"--json {append}", status=None))
+    return {it["code"]: "\n".join(it["evidence"]) for it in report["findings"]}
+
+
+def until_reported(book: Runbook, code: str, evidence: str = "") -> None:
+    until(f"health reports {code} with {evidence!r}", lambda: code in (found := findings(book)) and evidence in found[code])
+
+
+def until_cleared(book: Runbook, *codes: str) -> None:
+    until(f"health reports none of {codes}", lambda: not set(codes) & set(findings(book)))
+
+
+def test_broker_down(book: Runbook) -> None:
+    *_, broker, _ = book.configure(4, properties={"cluster.balance.interval.ms": 200})
+    book.start("3:1")
+    broker.kill()
+    until_reported(book, "BROKERS_DOWN", "broker 3")
+    assert shlex.split(book.command("ottla start"))[1:] == ["start", "--config", "server.properties"]
+    broker.start()
+    book.check_recovered()
+    broker.kill()
+    until_reported(book, "BROKERS_DOWN", "broker 3")
+    book.run("decommission", append="--yes")
+    book.cluster.nodes.remove(broker)
+    book.finish()
+
+
+def test_under_replicated(book: Runbook) -> None:
+    _, follower = book.configure()
+    book.start("1:2", "min.insync.replicas=2")
+    follower.stop()
+    until_reported(book, "UNDER_MIN_ISR", PARTITION)
+    assert "REPLICA_OFFLINE" in book.run("explain partition", append="--json", status=3)
+    assert "2" in book.run("configs describe").split()
+    book.run("configs set")
+    book.write()
+    until_cleared(book, "UNDER_MIN_ISR")
+    assert "UNDER_REPLICATED" in findings(book)
+    follower.start()
+    book.finish()
+
+
+def test_clients_failing(book: Runbook) -> None:
+    other, full = book.configure()
+    reconfigure(full, {"max.connections": 20})
+    book.start("2:1")
+    with ExitStack() as leaked:
+        for _ in range(30):
+            leaked.enter_context(socket.create_connection((full.host, full.port), timeout=30))
+        until("the limit is named", lambda: "CONNECTION_LIMIT_REACHED" in book.run("explain cluster", append=f"--json -b {other.bootstrap}", status=None))
+        book.run("max.connections", append=f"-b {other.bootstrap}")
+        until_cleared(book, "CONNECTION_LIMIT_REACHED")
+        book.run("--probe")
+    book.finish()
+
+
+def test_certificate_expiring(book: Runbook) -> None:
+    [node] = book.configure(1)
+    ca = CertificateAuthority(book.scratch, "ca")
+    listener = f",SSL://127.0.0.1:{free_port()}"
+    reconfigure(node, {
+        **{key: f"{node.properties[key]}{listener}" for key in ("listeners", "advertised.listeners")},
+        "listener.security.protocol.map": f"{node.properties['listener.security.protocol.map']},SSL:SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": ca.issue("node.pem", "node", "IP:127.0.0.1", expired=True),
+    })
+    book.start("1")
+    until_reported(book, "CERTIFICATE_EXPIRED", "listener SSL")
+    # The new certificate is valid for two days.
+    ca.issue("renewed.pem", "node", "IP:127.0.0.1")
+    book.run("mv ")
+    until_cleared(book, "CERTIFICATE_EXPIRED")
+    assert "expires on" in findings(book)["CERTIFICATE_EXPIRING"]
+    book.finish()
+
+
+def test_topics_at_risk(book: Runbook) -> None:
+    nodes = book.configure(3, properties={"cluster.balance.interval.ms": 200})
+    reconfigure(nodes[0], {"broker.rack": "a"})
+    book.start("1")
+    until_reported(book, "TOPICS_AT_RISK", TOPIC)
+    until_reported(book, "RACKS_INCOMPLETE")
+    book.run("topics alter", append="--yes")
+    book.run("min.insync.replicas")
+    for node, rack in zip(nodes[1:], "bc", strict=True):
+        node.stop()
+        reconfigure(node, {"broker.rack": rack})
+        node.start()
+        book.cluster.until_in_sync(TOPIC)
+    book.run("cluster balance", append="--yes")
+    until_cleared(book, "TOPICS_AT_RISK", "RACKS_INCOMPLETE")
+    book.ottla("topics create scratch-1 --replication-factor 1")
+    until_reported(book, "TOPICS_AT_RISK", "scratch-1")
+    book.run("silenced")
+    until_cleared(book, "TOPICS_AT_RISK")
+    book.finish()
+
+
+def test_settings_ignored(book: Runbook) -> None:
+    _, broker = book.configure()
+    book.start("1:2")
+    broker.stop()
+    reconfigure(broker, {"min.insync.replicas": 2})
+    broker.start()
+    until_reported(book, "SETTING_IGNORED", "min.insync.replicas")
+    assert "1" in book.run("configs describe").split()
+    book.run("configs set")
+    until("the value is in effect", lambda: "2" in book.run("configs describe").split())
+    book.finish()
+
+
+def test_checks_incomplete(book: Runbook) -> None:
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    lag = {"metrics.consumer.lag.interval.ms": 100, "metrics.consumer.lag.max.series": 1}
+    [node] = book.configure(1, properties={**authorizer, **lag})
+    port = free_port()
+    reconfigure(node, {
+        **{key: f"{node.properties[key]},MONITOR://127.0.0.1:{port}" for key in ("listeners", "advertised.listeners")},
+        "listener.security.protocol.map": f"{node.properties['listener.security.protocol.map']},MONITOR:PLAINTEXT",
+        "conformance.listener.principals": "MONITOR:User:monitor",
+    })
+    book.start("1")
+    create_coordinator_topics(node)
+    for group in ("billing", "shipping"):
+        with closing(Consumer({"bootstrap.servers": node.bootstrap, "group.id": group})) as consumer:
+            consumer.commit(offsets=[TopicPartition(TOPIC, 0, 1)], asynchronous=False)
+    as_monitor = f"-b 127.0.0.1:{port}"
+    assert "INCOMPLETE" in findings(book, as_monitor)
+    book.run("acls add")
+    until("every check runs", lambda: not {"INCOMPLETE", "TRIAL_SKIPPED"} & set(findings(book, as_monitor)))
+    until_reported(book, "LAG_SERIES_OMITTED")
+    book.run("max.series")
+    until_cleared(book, "LAG_SERIES_OMITTED")
+    book.finish()
