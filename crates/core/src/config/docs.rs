@@ -160,9 +160,9 @@ fn section(out: &mut String, title: &str, more_headings: &[&str], rows: Vec<Vec<
     }
 }
 
-/// The settings that have no effect, each with the reason.
+/// The public settings that have no effect, each with the reason.
 fn ignored<'a>(table: impl IntoIterator<Item = &'a Property>) -> impl Iterator<Item = (&'a str, &'a str)> {
-    table.into_iter().filter_map(|p| Some((p.name, p.ignored?)))
+    table.into_iter().filter(|p| !p.internal).filter_map(|p| Some((p.name, p.ignored?)))
 }
 
 /// Writes a table with one row per reason, if there are any keys.

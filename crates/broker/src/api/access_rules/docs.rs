@@ -17,17 +17,22 @@ fn cells(rule: &AccessRule) -> Vec<String> {
     if rule.checks.is_empty() {
         return vec!["none | | |".to_owned()];
     }
-    let of_check = |check: &Check| {
-        let outcome = match check.denial {
+    let named = |check: &Check| format!("{} on {}", check.operation.name(), check.kind.title());
+    let is_alternative =
+        |a: &Check, b: &Check| matches!(a.denial, Denial::Next) && a.condition == b.condition;
+    let row = |alternatives: &[Check]| {
+        let last = alternatives.last().unwrap();
+        let outcome = match last.denial {
             Denial::Whole => "",
             Denial::Each => "per resource",
             Denial::Omitted => "omitted",
             Denial::Next => "next check",
             Denial::Other(text) => text,
         };
-        format!("{} on {} | {} | {outcome} |", check.operation.name(), check.kind.title(), check.condition)
+        let names: Vec<String> = alternatives.iter().map(named).collect();
+        format!("{} | {} | {outcome} |", names.join(" or "), last.condition)
     };
-    rule.checks.iter().map(of_check).collect()
+    rule.checks.chunk_by(is_alternative).map(row).collect()
 }
 
 /// APIs with the same checks share their rows.

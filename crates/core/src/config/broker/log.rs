@@ -21,7 +21,7 @@ properties! {
     "compression.zstd.level", Int, Is("3"), Between(-131_072, 22), ClusterWide;
     /// How long the log cleaner sleeps when there is nothing to compact.
     "log.cleaner.backoff.ms", Long, Is("15000"), AtLeast(0), ClusterWide;
-    /// Memory for the log cleaner's offset map. Unless it is set, a low [memory limit](memory.md) reduces it.
+    /// Memory for the log cleaner's offset map. A low [memory limit](memory.md) reduces the default.
     "log.cleaner.dedupe.buffer.size", Long, Is("134217728"), Any, ClusterWide;
     /// How long compaction keeps tombstones.
     "log.cleaner.delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
@@ -61,8 +61,8 @@ properties! {
     "log.index.size.max.bytes", Int, Is("10485760"), AtLeast(4), ClusterWide;
     /// Delay after start-up before retention and other periodic log tasks begin.
     "log.initial.task.delay.ms", Long, Is("30000"), AtLeast(0), ReadOnly, internal;
-    /// Maximum size of each log directory's journal, through which small appends of all partitions share one sync.
-    /// About as much again is reserved for its replay. With 0, every partition syncs its own files.
+    /// Maximum size of each log directory's journal. About as much again is reserved for its replay. With 0, every partition syncs its own
+    /// files.
     "log.journal.bytes", Long, Is("134217728"), AtLeast(0), ReadOnly;
     /// A partition with more than this waiting for the next commit skips the journal and syncs its segment, so that large
     /// batches are not written twice.
@@ -98,9 +98,8 @@ properties! {
     "log.segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
     /// How long a deleted segment's files stay on disk under another name.
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0), ClusterWide;
-    /// Memory for large appends, which are written with direct I/O and served to followers and current consumers from
-    /// there. With -1, a [share of the memory limit](memory.md), and at most 256 MiB. With 0, segments are written
-    /// through the page cache. Any other value also bounds the journal's buffers.
+    /// Memory for large appends, which are written with direct I/O. With -1, a [share of the memory limit](memory.md). With 0, segments are
+    /// written through the page cache. Any other value also bounds the journal's buffers.
     "log.tail.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
     /// Maximum size of a record batch after decompression.
     "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1, 2_147_483_639), ClusterWide;

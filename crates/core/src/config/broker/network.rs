@@ -43,11 +43,9 @@ properties! {
     "max.incremental.fetch.session.cache.slots", Int, Is("1000"), AtLeast(0), ReadOnly;
     /// Maximum partitions in one DescribeTopicPartitions response.
     "max.request.partition.size.limit", Int, Is("2000"), AtLeast(1), ReadOnly;
-    /// The memory that the node [divides among its buffers and caches](memory.md). With -1, the lowest limit of the process's
-    /// cgroups, or else the machine's memory.
+    /// The memory that the node [divides among its buffers and caches](memory.md). With -1, that of its cgroups or machine.
     "memory.limit.bytes", Long, Is("-1"), AtLeast(-1), ReadOnly;
-    /// Memory for requests, including those that are still arriving. Unless it is set, it is [derived](memory.md) from the
-    /// memory limit. Setting it to -1 turns the limit off.
+    /// Memory for requests, by default [derived](memory.md) from the memory limit. An explicit -1 turns the limit off.
     "queued.max.request.bytes", Long, Is("-1"), Any, ReadOnly;
     /// Requests that may wait before connections are read no more.
     "queued.max.requests", Int, Is("500"), AtLeast(1), ReadOnly,

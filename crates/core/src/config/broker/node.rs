@@ -21,8 +21,8 @@ properties! {
     "broker.heartbeat.interval.ms", Int, Is("2000"), Any, ReadOnly;
     /// Old name of `node.id`; if both are set, they must agree.
     "broker.id", Int, Is("-1"), Any, ReadOnly;
-    /// Length of a broker's leader lease, and the time without a heartbeat after which the controller fences it, if
-    /// less than `broker.session.timeout.ms`. Heartbeats are sent four times per lease. Must be equal on all nodes.
+    /// Length of a broker's leader lease, and the shortest silence after which the controller fences it. Heartbeats are sent four times per
+    /// lease. Must be equal on all nodes.
     "broker.lease.ms", Int, Is("1500"), AtLeast(100), ReadOnly;
     /// Rack or zone of the broker, reported to clients and used for replica placement.
     "broker.rack", String, Null, Any, ReadOnly;

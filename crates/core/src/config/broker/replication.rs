@@ -44,15 +44,13 @@ properties! {
     "replica.fetch.max.bytes", Int, Is("1048576"), AtLeast(0), ReadOnly;
     /// Minimum bytes that a follower's fetch waits for.
     "replica.fetch.min.bytes", Int, Is("1"), Any, ReadOnly;
-    /// Maximum size of the response to a follower's fetch, capped at 64 MiB. Unless it is set, a low [memory limit](memory.md)
-    /// reduces it.
+    /// Maximum size of the response to a follower's fetch, capped at 64 MiB. A low [memory limit](memory.md) reduces the default.
     "replica.fetch.response.max.bytes", Int, Is("10485760"), AtLeast(0), ReadOnly;
     /// Maximum time that a follower's fetch waits for data.
     "replica.fetch.wait.max.ms", Int, Is("500"), Any, ReadOnly;
     /// How often high watermarks are checkpointed.
     "replica.high.watermark.checkpoint.interval.ms", Long, Is("5000"), Any, ReadOnly;
-    /// How long a follower may lag before it leaves the ISR. An unreachable follower leaves within 15 s if it
-    /// lacks records and `min.insync.replicas` remain.
+    /// How long a follower may lag before it leaves the ISR. An unreachable one can leave sooner.
     "replica.lag.time.max.ms", Long, Is("30000"), Any, ReadOnly;
     /// Set to `org.apache.kafka.common.replica.RackAwareReplicaSelector` to let consumers read from a follower in their
     /// rack.

@@ -10,11 +10,11 @@ properties! {
     "schema.registry.allow.plaintext.login", Boolean, Is("false"), Any, ReadOnly;
     /// Host names under which browsers may call the registry, besides localhost, IP addresses and the node's advertised hosts. Other clients may use any name.
     "schema.registry.allowed.hosts", List, Is(""), Any, ReadOnly;
-    /// HOST:PORT on which a broker serves the schema registry. If it is empty, the broker opens no port and registers no schema.
+    /// HOST:PORT on which a broker serves the schema registry. Empty for none.
     "schema.registry.listener", String, Is(""), Any, ReadOnly;
-    /// Whether the registry listener takes a free port if its own is in use, instead of failing the start.
+    /// The same as `http.listener.fallback`, for the registry listener.
     "schema.registry.listener.fallback", Boolean, Is("false"), Any, ReadOnly;
-    /// Whether the registry listener also serves clients without TLS or a login while a running cluster is being secured. It has no effect once the node has an authorizer, or every broker listener authenticates its clients.
+    /// The same as `http.security.optional`, for the registry listener.
     "schema.registry.security.optional", Boolean, Is("false"), Any, ReadOnly;
     /// TLS and authentication on the registry listener, which reads its `ssl.*` and `sasl.*` settings with the prefix `listener.name.registry.`. A secured cluster requires a login with every value.
     "schema.registry.security.protocol", String, Is("PLAINTEXT"),

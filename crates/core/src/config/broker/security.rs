@@ -43,17 +43,17 @@ properties! {
     /// Callback handler class of a SASL client.
     "sasl.client.callback.handler.class", Class, Null, Any, ReadOnly,
         ignored: PLUGIN;
-    /// SASL mechanisms that are offered. Read from the file at start; a dynamic value has no effect.
+    /// SASL mechanisms that are offered. A dynamic value has no effect.
     "sasl.enabled.mechanisms", List, Is("GSSAPI"), Any, PerBroker;
-    /// Login modules of a listener and mechanism, in JAAS form. Read from the file at start; a dynamic value has no effect.
+    /// Login modules of a listener and mechanism, in JAAS form. A dynamic value has no effect.
     "sasl.jaas.config", Password, Null, Any, PerBroker;
     /// Path of `kinit`.
     "sasl.kerberos.kinit.cmd", String, Is("/usr/bin/kinit"), Any, PerBroker, ignored: KERBEROS;
     /// Minimum time between two ticket refreshes.
     "sasl.kerberos.min.time.before.relogin", Long, Is("60000"), Any, PerBroker, ignored: KERBEROS;
-    /// Rules that map a Kerberos principal to a user name. Read from the file at start; a dynamic value has no effect.
+    /// Rules that map a Kerberos principal to a user name. A dynamic value has no effect.
     "sasl.kerberos.principal.to.local.rules", List, Is("DEFAULT"), Any, PerBroker;
-    /// First part of the nodes' Kerberos principals. Read from the file at start; a dynamic value has no effect.
+    /// First part of the nodes' Kerberos principals. A dynamic value has no effect.
     "sasl.kerberos.service.name", String, Null, Any, PerBroker;
     /// Random share that is added to the renewal time.
     "sasl.kerberos.ticket.renew.jitter", Double, Is("0.05"), Any, PerBroker, ignored: KERBEROS;
@@ -68,13 +68,13 @@ properties! {
     "sasl.login.connect.timeout.ms", Int, Null, Any, ReadOnly;
     /// How long the token provider's response may take.
     "sasl.login.read.timeout.ms", Int, Null, Any, ReadOnly;
-    /// Seconds before a token's end at which it must have been refreshed. Read from the file at start; a dynamic value has no effect.
+    /// Seconds before a token's end at which it must have been refreshed. A dynamic value has no effect.
     "sasl.login.refresh.buffer.seconds", Short, Is("300"), Any, PerBroker;
-    /// Fewest seconds between two refreshes of a token. Read from the file at start; a dynamic value has no effect.
+    /// Fewest seconds between two refreshes of a token. A dynamic value has no effect.
     "sasl.login.refresh.min.period.seconds", Short, Is("60"), Any, PerBroker;
-    /// Share of a token's life after which it is refreshed. Read from the file at start; a dynamic value has no effect.
+    /// Share of a token's life after which it is refreshed. A dynamic value has no effect.
     "sasl.login.refresh.window.factor", Double, Is("0.8"), Any, PerBroker;
-    /// Random share of a token's life that is added to that. Read from the file at start; a dynamic value has no effect.
+    /// Random share of a token's life that is added to that. A dynamic value has no effect.
     "sasl.login.refresh.window.jitter", Double, Is("0.05"), Any, PerBroker;
     /// How long a login backs off after many failures.
     "sasl.login.retry.backoff.max.ms", Long, Is("10000"), Any, ReadOnly;
@@ -82,7 +82,7 @@ properties! {
     "sasl.login.retry.backoff.ms", Long, Is("100"), Any, ReadOnly;
     /// SASL mechanism towards controllers.
     "sasl.mechanism.controller.protocol", String, Is("GSSAPI"), Any, ReadOnly;
-    /// SASL mechanism among brokers. Read from the file at start; a dynamic value has no effect.
+    /// SASL mechanism among brokers. A dynamic value has no effect.
     "sasl.mechanism.inter.broker.protocol", String, Is("GSSAPI"), Any, PerBroker;
     /// Whether tokens are accepted without an expected audience being configured.
     "sasl.oauthbearer.allow.unverified.audience", Boolean, Is("false"), Any, ReadOnly;

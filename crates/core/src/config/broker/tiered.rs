@@ -86,8 +86,8 @@ properties! {
     "remote.log.storage.system.enable", Boolean, Is("false"), Any, ReadOnly;
     /// The access key id for S3, or the account name for Azure. Without it the provider's environment variables and roles apply.
     "remote.storage.access.key.id", String, Null, Any, ReadOnly;
-    /// Memory for downloaded records and indexes. A sequential reader uses about 20 MiB of it. Unless it is set, a low
-    /// [memory limit](memory.md) reduces it.
+    /// Memory for downloaded records and indexes. A sequential reader uses about 20 MiB of it. A low [memory limit](memory.md) reduces the
+    /// default.
     "remote.storage.cache.bytes", Long, Is("268435456"), AtLeast(0), ClusterWide;
     /// The size of one download. An upload part is a quarter larger, and S3 needs parts of 5 MiB.
     "remote.storage.chunk.bytes", Int, Is("4194304"), Between(64, 67_108_864), ReadOnly, internal;
