@@ -148,4 +148,8 @@ def test_checks_incomplete(book: Runbook) -> None:
     until_reported(book, "LAG_SERIES_OMITTED")
     book.run("max.series")
     until_cleared(book, "LAG_SERIES_OMITTED")
+    # The last check reads the console, which requires a login on a node with an authorizer.
+    node.stop()
+    reconfigure(node, {"authorizer.class.name": ""})
+    node.start()
     book.finish()

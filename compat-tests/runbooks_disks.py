@@ -64,12 +64,18 @@ def test_disk_full(book: Runbook) -> None:
     for _ in range(30):
         assert wire.produce_answer(wire.ask_any([broker], wire.produce(1, TOPIC, old), 30))[0] == wire.NO_ERROR
     book.write()
+    book.ottla("topics create moving --replica-assignment 1")
+    book.ottla("produce moving", stdin="record\n")
     book.cluster.node(2).disks[0].fill()
     book.write(3, LARGE)
     book.until_logged(broker, "No space")
     book.until_diagnosed("DISK_FULL", "UNDER_REPLICATED")
     assert str(broker.data) in book.run("log-dirs")
     assert "retention" in book.run("explain topic", status=None)
+    book.ottla("reassign start moving --partition 0 --replicas 2 --yes")
+    assert "moving" in book.ottla("reassign list")
+    book.run("reassign cancel", append="--yes")
+    until("the move is cancelled", lambda: "moving" not in book.ottla("reassign list"))
     book.run("delete-records", append="--yes")
     book.until_healthy()
     book.run("cluster health")

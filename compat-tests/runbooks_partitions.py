@@ -50,6 +50,16 @@ def test_partition_offline(book: Runbook) -> None:
     read_with_share_group(controller, book.records[-1])
     faults.wipe_directories(leader)
     leader.start()
+    book.check_recovered()
+    # No replica is left.
+    for node in (leader, follower):
+        node.kill()
+        faults.wipe_directories(node)
+    book.until_diagnosed("OFFLINE_PARTITIONS")
+    book.run("reassign start", values={"1,2,3": 1}, append="--yes")
+    book.elect_unclean()
+    book.records.clear()
+    book.cluster.start()
     book.finish()
 
 
@@ -66,6 +76,10 @@ def test_move_stalled(book: Runbook) -> None:
             book.run("--cancel", append="--yes")
             until("the move is cancelled", lambda: TOPIC not in book.ottla("reassign list"))
         target.start()
+    throttled = "follower.replication.throttled.replicas"
+    book.ottla(f"configs set --topic {TOPIC} {throttled}=0:3")
+    book.run("configs delete", values={"TOPIC": TOPIC}, append=f"{throttled} --yes")
+    assert throttled not in book.ottla(f"configs describe --topic {TOPIC}")
     book.ottla("cluster drain 2 --yes")
     until("the replica has left", lambda: not (leaving.data / PARTITION).exists())
     book.finish()
