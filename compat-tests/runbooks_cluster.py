@@ -6,6 +6,7 @@ from contextlib import ExitStack, closing
 
 from confluent_kafka import Consumer, TopicPartition
 
+from rig import places
 from rig.admin import create_coordinator_topics
 from rig.broker import free_port
 from rig.identities import CertificateAuthority
@@ -32,8 +33,7 @@ def test_broker_down(book: Runbook) -> None:
     book.start("3:1")
     broker.kill()
     until_reported(book, "BROKERS_DOWN", "broker 3")
-    assert shlex.split(book.command("ottla start"))[1:] == ["start", "--config", "server.properties"]
-    broker.start()
+    broker.start([str(places.OTTLA), *shlex.split(book.command("ottla start"))[1:]])
     book.check_recovered()
     broker.kill()
     until_reported(book, "BROKERS_DOWN", "broker 3")

@@ -3,6 +3,7 @@ import contextlib
 import json
 import re
 import resource
+import shlex
 import shutil
 import socket
 import time
@@ -10,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from rig import faults, segments, wire
-from rig.broker import Broker
+from rig import faults, places, segments, wire
+from rig.broker import CLUSTER_ID, Broker
 from rig.diagnosis import finding_codes, until_shown
 from rig.disk import Disk, run
 from rig.prometheus import scraped
@@ -52,6 +53,10 @@ def test_disk_failed(book: Runbook) -> None:
     broker.stop()
     reconfigure(broker, {"log.dirs": broker.data})
     broker.start()
+    book.check_recovered()
+    broker.stop()
+    reconfigure(broker, {"log.dirs": book.scratch / "empty-disk"})
+    broker.start([str(places.OTTLA), *shlex.split(book.command("ottla start", {"ID": CLUSTER_ID}))[1:]])
     book.finish()
 
 
