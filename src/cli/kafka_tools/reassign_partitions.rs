@@ -165,6 +165,13 @@ impl Locations {
         })
     }
 
+    /// `path` as `broker` reports it. A relative path starts at the broker's working directory, so it matches the end of that.
+    fn reported_path<'a>(&'a self, broker: NodeId, path: &'a str) -> &'a str {
+        let end = Path::new(path).strip_prefix(".").unwrap_or(Path::new(path));
+        let reported = self.0.get(&broker).into_iter().flatten().map(|dir| dir.path.as_str());
+        reported.filter(|dir| Path::new(dir).ends_with(end)).min_by_key(|dir| dir.len()).unwrap_or(path)
+    }
+
     /// The reassignment file for the replicas before or after `planned`, with the keys in Kafka's order.
     fn file(&self, planned: &[Move], replicas: fn(&Move) -> &[NodeId]) -> String {
         let entries = planned.iter().map(|it| {
@@ -388,6 +395,7 @@ async fn verify(out: &Output, client: &AdminClient, targets: &Assignments) -> Re
     }
     for (partition, broker, path) in log_dir_moves(targets) {
         let [current, future] = locations.of(broker, partition);
+        let path = locations.reported_path(broker, path);
         is_over &= current.is_some() && future.is_none();
         out.line(&match (current, future) {
             (None, _) => {

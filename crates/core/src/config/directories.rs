@@ -32,6 +32,12 @@ const JOURNAL_GUARD: [&str; 3] = [
     "version=2",
 ];
 
+/// A log directory as the protocol names it. A relative path starts at the working directory. Links are not followed, so this does not
+/// touch a disk that may hang.
+pub fn absolute_log_dir(dir: &Path) -> PathBuf {
+    std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned())
+}
+
 /// Adds or removes the lines that keep other servers out of a directory with a journal, durably. Blocks.
 pub fn set_journal_guard(disk: &dyn Disk, dir: &Path, is_guarded: bool) -> io::Result<()> {
     let path = dir.join(META_PROPERTIES);

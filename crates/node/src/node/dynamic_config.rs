@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
+use crate::config::directories::absolute_log_dir;
 use crate::config::internal_topics;
 use crate::config::property::{one_line, split_list};
 use crate::config::{BrokerConfig, Layers, Source, broker};
@@ -131,7 +132,7 @@ pub(super) fn follow_replication(
 /// takes them out one after the other.
 pub fn is_cordoned(layers: &Layers, dir: &Path) -> bool {
     let named = layers.lookup("cordoned.log.dirs").map(|(names, _)| split_list(names)).unwrap_or_default();
-    named.iter().any(|name| name == "*" || Path::new(name) == dir)
+    named.iter().any(|name| name == "*" || absolute_log_dir(Path::new(name)) == absolute_log_dir(dir))
 }
 
 /// Limits of connections that follow the configuration for as long as the node runs: of those to the broker, and of those to the

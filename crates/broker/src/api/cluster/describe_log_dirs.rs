@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::{Api, On, RequestContext};
+use crate::config::directories::absolute_log_dir;
 use crate::metadata::versions::CORDONED_LOG_DIRS;
 use crate::replica::ReplicaManager;
 use crate::schema::api::describe_log_dirs_request::DescribableLogDirTopic;
@@ -105,7 +106,7 @@ async fn describe(replicas: &ReplicaManager, wanted: Option<&Wanted>) -> BTreeMa
 
 impl Described {
     fn wire(self, path: &Path) -> DescribeLogDirsResult {
-        let log_dir = StrBytes::from_string(path.to_string_lossy().into_owned());
+        let log_dir = StrBytes::from_string(absolute_log_dir(path).to_string_lossy().into_owned());
         if self.failed {
             let error_code = ErrorCode::KafkaStorageError.code();
             return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };

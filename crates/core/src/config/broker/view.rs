@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use crate::config::broker::unmet;
+use crate::config::directories::absolute_log_dir;
 use crate::config::endpoint::{self, Endpoint};
 use crate::config::layers::Layers;
 use crate::config::property::{ConfigError, Value, one_line};
@@ -752,7 +753,7 @@ fn check_cordoned(names: &[String], log_dirs: &[PathBuf]) -> Result<(), ConfigEr
     let unknown: Vec<&str> = names
         .iter()
         .map(String::as_str)
-        .filter(|name| !log_dirs.iter().any(|dir| dir == Path::new(name)))
+        .filter(|name| !log_dirs.iter().any(|dir| absolute_log_dir(dir) == absolute_log_dir(Path::new(name))))
         .collect();
     if unknown.is_empty() {
         return Ok(());

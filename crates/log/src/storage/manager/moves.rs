@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::dir_name::NAME_BYTES_MAX;
 use super::removal::{remove_records, rename_dir, sync_names, unregister};
 use super::{Entry, Manager, Retired};
+use crate::config::directories::absolute_log_dir;
 use crate::storage::checkpoint;
 use crate::storage::dir::LogDir;
 use crate::storage::fault::{At, StorageError};
@@ -28,7 +29,8 @@ impl Manager {
 
     /// The log directory of this path, to the letter, if this broker has it. An error if it cannot be used.
     pub fn dir_at(&self, path: &Path) -> Option<Result<&Arc<LogDir>, StorageError>> {
-        let is_it = |known: &Path| known.as_os_str() == path.as_os_str();
+        let wanted = absolute_log_dir(path);
+        let is_it = |known: &Path| absolute_log_dir(known).as_os_str() == wanted.as_os_str();
         if self.unusable.iter().any(|(known, _)| is_it(known)) {
             return Some(Err(StorageError::Offline { path: path.to_owned() }));
         }
