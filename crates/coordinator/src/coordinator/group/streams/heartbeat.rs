@@ -99,15 +99,25 @@ pub(in super::super) fn heartbeat(
     }
     if let Some(old) = &replaces {
         live.offsets.remove(old);
+        live.awaiting_resend.remove(old);
     }
     if beat.shutdown {
         live.shutdown.get_or_insert_with(|| beat.member.clone());
     }
     live.topics = Some(Arc::clone(&topics));
     let had = before.map(|member| member.current.assigned.clone()).unwrap_or_default();
-    // Who has something else than it was given may have missed the answer that gave it.
-    let is_news = had != member.current.assigned;
-    let is_to_tell = is_news || owned.is_some_and(|owned| owned != member.current.assigned);
+    let assigned = &member.current.assigned;
+    let is_news = had != *assigned;
+    // A member that reports other tasks may have missed the response that assigned them.
+    let was_awaiting = live.awaiting_resend.remove(&beat.member);
+    let may_have_missed = owned.as_ref().map_or(was_awaiting, |owned| owned != assigned);
+    // While a new target is pending, the member would take the old assignment for the result of the rebalance. A revocation cannot wait.
+    let is_deferred = step.group.epochs.target < step.group.epochs.group
+        && owned.as_ref().is_none_or(|owned| assigned.contains(owned));
+    let is_to_tell = is_news || (may_have_missed && !is_deferred);
+    if may_have_missed && !is_to_tell {
+        live.awaiting_resend.insert(beat.member.clone());
+    }
     let had_endpoint = group.members().get(&beat.member).and_then(|member| member.metadata.endpoint.as_ref());
     let endpoint = member.metadata.endpoint.as_ref();
     if had_endpoint != endpoint || is_news && endpoint.is_some() {

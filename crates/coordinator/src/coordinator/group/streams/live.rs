@@ -1,6 +1,6 @@
 //! What the topic does not say of streams groups. Losing it costs members nothing but a heartbeat.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::description::Known;
@@ -16,6 +16,8 @@ pub struct Live {
     pub topics: Option<Arc<Topics>>,
     /// How far the members' tasks have come, as they said last.
     pub offsets: BTreeMap<MemberId, Offsets>,
+    /// The members that have reported too few tasks, and are sent their assignment once the pending target is computed.
+    pub(super) awaiting_resend: BTreeSet<MemberId>,
     /// Who wants the whole application to end.
     pub shutdown: Option<MemberId>,
     /// Changes with what is told of endpoints. Members say which one they know.

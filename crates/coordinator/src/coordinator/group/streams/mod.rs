@@ -15,6 +15,8 @@ pub mod member;
 pub(super) mod offsets;
 mod reconcile;
 pub mod record;
+#[cfg(test)]
+mod resend_test;
 mod said;
 mod settings;
 pub mod state;

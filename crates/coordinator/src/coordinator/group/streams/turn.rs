@@ -95,6 +95,7 @@ impl Turn<'_, '_> {
             forget(self.live, self.timers, id);
         } else if let Some(live) = self.live.get_mut(id) {
             live.offsets.remove(member);
+            live.awaiting_resend.remove(member);
         }
     }
 
