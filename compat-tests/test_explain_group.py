@@ -39,9 +39,10 @@ def cluster(request):
 @pytest.fixture(scope="module")
 def consumers(cluster):
     made = Consumers(cluster.bootstrap, cluster.dir / "consumers.log")
-    # A stall counts after 15 s, so it starts before the other tests.
+    # A stall counts after 40 s, once two commits have shown the interval, so it starts before the other tests.
     silent = made.librdkafka("silent", OLD, CONSUMER).until_owning()
-    until("the member commits", lambda: committed(cluster, "silent"))
+    first = until("the member commits", lambda: committed(cluster, "silent"))
+    until("the member commits again", lambda: committed(cluster, "silent") != first)
     silent.stall()
     made.silent = silent
     yield made

@@ -22,8 +22,14 @@ use crate::types::{CollectBTree, Ms};
 
 /// A longer list ends with a count.
 const EVIDENCE_MAX: usize = 10;
-/// A delay counts as a stall after three intervals of the default auto-commit.
+/// When the delay of a rebalance or a transaction counts as a stall.
 const STALL_MS: Ms = 15_000;
+/// Even a client that commits often may pause for this long, to process one batch or until a timer expires.
+const COMMIT_STALL_MIN_MS: Ms = 40_000;
+/// Three times the default `commit.interval.ms` of Kafka Streams. It also applies while a group's interval is unknown.
+const STREAMS_STALL_MS: Ms = 90_000;
+/// Three times the default `offset.flush.interval.ms` of Kafka Connect.
+const CONNECT_STALL_MS: Ms = 180_000;
 
 /// What is known about the group.
 struct Facts {
@@ -47,13 +53,39 @@ impl Facts {
         self.activity.as_ref().is_some_and(|it| it.control.is_some()) || self.holding_mirror().is_some()
     }
 
-    /// True if a client that is not a member has just committed, as one does that assigns partitions itself.
+    /// True if a client that is not a member commits regularly, as one does that assigns partitions itself.
     fn is_self_assigned(&self) -> bool {
         let group = &self.group;
         let has_no_protocol = group.group_type == GroupType::Classic && group.protocol_type.is_empty();
         group.members.is_empty()
             && has_no_protocol
-            && self.last_commit_age().is_some_and(|age| age < STALL_MS)
+            && self.last_commit_age().is_some_and(|age| age < self.commit_stall_ms())
+    }
+
+    fn commit_interval_ms(&self) -> Option<Ms> {
+        self.activity.as_ref()?.commit_interval_ms
+    }
+
+    /// The least stall of the frameworks that are known to commit seldom.
+    fn framework_stall_ms(&self) -> Option<Ms> {
+        let group = &self.group;
+        if group.group_type == GroupType::Streams || group.assignor == "stream" {
+            return Some(STREAMS_STALL_MS);
+        }
+        group
+            .members
+            .iter()
+            .any(|it| it.client_id.starts_with("connector-consumer-"))
+            .then_some(CONNECT_STALL_MS)
+    }
+
+    /// How long the group's clients may go without a commit.
+    fn commit_stall_ms(&self) -> Ms {
+        if self.group.group_type == GroupType::Share {
+            return STALL_MS;
+        }
+        let measured = self.commit_interval_ms().map_or(STREAMS_STALL_MS, |ms| ms.saturating_mul(2));
+        measured.max(self.framework_stall_ms().unwrap_or(COMMIT_STALL_MIN_MS))
     }
 
     fn last_commit_age(&self) -> Option<Ms> {

@@ -25,6 +25,10 @@ pub struct GroupActivity {
     /// The producer whose open transaction has an offset for the partition.
     pub(crate) pending_offsets: BTreeMap<Partition, i64>,
     pub(crate) rewinds: BTreeMap<Partition, Rewinds>,
+    /// The recent time between two commits of a partition.
+    pub(crate) commit_interval_ms: Option<Ms>,
+    /// For how long the group's commits have advanced no offset.
+    pub(crate) repeating_ms: Ms,
 }
 
 /// The commits of members that moved a partition's offset back, without progress in between.
@@ -145,6 +149,8 @@ fn from_response(response: &DescribeGroupActivityResponse) -> GroupActivity {
         rebalances: rebalances.collect(),
         waiting_for: awaited.collect(),
         rejected_commits: rejected_commits.collect(),
+        commit_interval_ms: Some(response.commit_interval_ms).filter(|ms| *ms > 0),
+        repeating_ms: response.repeating_ms,
         ..GroupActivity::default()
     };
     for topic in &response.topics {

@@ -684,6 +684,7 @@ fn handle_commit(
         (Ok(()), _) => {}
     }
     allowed?;
+    soft.activity.record_commit(hard, &commit, cx.now);
     if commit.generation >= 0 {
         soft.activity.record_rewinds(hard, &commit, cx.now);
     }

@@ -18,6 +18,8 @@ message! {
 message! {
     /// `held_since_ms` is -1 unless an operator, `held_by`, withholds the group's partitions. The newest rebalance comes first.
     /// If `held_since_ms` is -1, `held_by` is the mirror that holds the group, or empty.
+    /// `commit_interval_ms` is the recent time between two commits of a partition, and `repeating_ms` is for how long the commits have
+    /// advanced no offset. Each is 0 if it is unknown.
     DescribeGroupActivityResponse [0] flexible [0+] {
         error_code: i16, [0+];
         now_ms: i64, [0+];
@@ -28,6 +30,8 @@ message! {
         awaited_members: Vec<AwaitedMember>, [0+];
         rejected_commits: Vec<RejectedCommits>, [0+];
         topics: Vec<TopicCommits>, [0+];
+        commit_interval_ms: i64, [0+], tag 0 [0+];
+        repeating_ms: i64, [0+], tag 1 [0+];
     }
 }
 

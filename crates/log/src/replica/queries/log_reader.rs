@@ -15,8 +15,10 @@ use crate::storage::{FileSlice, Integrity, Log, LogRead, WaitsFor, first_damage}
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES, batches};
 
-/// The most transaction markers that are skipped in search of a record.
-const MARKERS_MAX: usize = 16;
+/// The most batch headers that are read in search of a record.
+const BATCHES_MAX: usize = 256;
+/// After this many batches without a record, the search skips whole aborted transactions, and any records that are interleaved with them.
+const BATCHES_BEFORE_SKIP: usize = 64;
 
 /// Reads a partition's log without waiting for records.
 pub(in crate::replica) struct LogReader<'a> {
@@ -70,8 +72,8 @@ impl<'a> LogReader<'a> {
         Some((log.log_dir().path().to_owned(), size))
     }
 
-    /// The timestamp of the first batch of records at or after `offset`. `None` if only transaction markers follow, or if the batch
-    /// cannot be read. Blocks.
+    /// The timestamp of the first batch at or after `offset` whose records a `read_committed` consumer receives. `None` if there is
+    /// none, or if the log cannot be read. Blocks.
     pub(in crate::replica) fn first_timestamp_from(&self, mut offset: Offset) -> Option<Ms> {
         let is_remote = |log: &mut Log| log.is_remote(offset.max(log.log_start_offset())).unwrap_or(false);
         if self.partition.remote().is_some()
@@ -80,26 +82,67 @@ impl<'a> LogReader<'a> {
             // A scrape must not download records. The segment's newest timestamp understates the lag by at most one segment.
             return TieredPartition::new(self.partition).remote_timestamp(offset);
         }
-        for _ in 0..MARKERS_MAX {
-            Verifier::new(self.partition).warm(offset, Isolation::ReadUncommitted);
-            let slice = {
-                let mut state = self.partition.lock_for_request().ok()?;
-                let upto = state.high_watermark();
-                let log = state.log_if_any()?;
-                let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;
-                log.read_with(from, 1, upto, true, WaitsFor::Disk).ok()?.slice?
-            };
-            let mut bytes = [0; HEADER_BYTES];
-            read_exact_at(&*slice.file, slice.position, &mut bytes).ok()?;
+        for step in 1..=BATCHES_MAX {
+            let bytes = self.header_at(offset)?;
             let header = BatchHeader::of(&bytes);
-            if !header.is_control() {
+            if self.has_consumable_records(header)? {
                 let has_no_first = header.is_log_append_time() || header.has_delete_horizon();
                 let timestamp = if has_no_first { header.max_timestamp() } else { header.base_timestamp() };
                 return Some(timestamp).filter(|timestamp| *timestamp >= 0);
             }
             offset = header.next_offset();
+            if step % BATCHES_BEFORE_SKIP == 0 {
+                offset = self.end_of_aborted_run(offset)?;
+            }
         }
         None
+    }
+
+    /// The header of the first batch at or after `offset`, below the high watermark.
+    fn header_at(&self, offset: Offset) -> Option<[u8; HEADER_BYTES]> {
+        Verifier::new(self.partition).warm(offset, Isolation::ReadCommitted);
+        let slice = {
+            let mut state = self.partition.lock_for_request().ok()?;
+            let upto = state.high_watermark();
+            let log = state.log_if_any()?;
+            let from = Some(offset.max(log.log_start_offset())).filter(|from| *from < upto)?;
+            log.read_with(from, 1, upto, true, WaitsFor::Disk).ok()?.slice?
+        };
+        let mut bytes = [0; HEADER_BYTES];
+        read_exact_at(&*slice.file, slice.position, &mut bytes).ok()?;
+        Some(bytes)
+    }
+
+    /// False for a marker, a batch that compaction has emptied, and a batch of an aborted or open transaction.
+    fn has_consumable_records(&self, header: BatchHeader<'_>) -> Option<bool> {
+        let has_records = !header.is_control() && header.records_count() > 0;
+        if !has_records || !header.is_transactional() {
+            return Some(has_records);
+        }
+        let mut state = self.partition.lock_for_request().ok()?;
+        let log = state.log_if_any()?;
+        if log.is_in_open_transaction(header).ok()? {
+            return Some(false);
+        }
+        // If the transaction index is lost, the records count: a consumer that is stuck must not be hidden.
+        let aborted = log.aborted_transactions(header.base_offset(), header.next_offset()).ok().flatten();
+        Some(!aborted.iter().flatten().any(|txn| txn.producer_id == header.producer_id()))
+    }
+
+    /// The first offset from `offset` on that no aborted transaction spans.
+    fn end_of_aborted_run(&self, mut offset: Offset) -> Option<Offset> {
+        let mut aborted = {
+            let mut state = self.partition.lock_for_request().ok()?;
+            let upto = Some(state.high_watermark()).filter(|upto| offset < *upto)?;
+            state.log_if_any()?.aborted_transactions(offset, upto).ok().flatten().unwrap_or_default()
+        };
+        aborted.sort_unstable_by_key(|txn| txn.first_offset);
+        for txn in aborted {
+            if txn.first_offset <= offset {
+                offset = offset.max(txn.last_offset + 1);
+            }
+        }
+        Some(offset)
     }
 }
 

@@ -235,6 +235,13 @@ impl Log {
         Ok(self.producers.producer(id).is_some())
     }
 
+    /// True if the batch belongs to a transaction that has no marker yet.
+    pub(crate) fn is_in_open_transaction(&mut self, header: BatchHeader<'_>) -> Result<bool, StorageError> {
+        self.ready()?;
+        let first = self.producers.producer(header.producer_id()).and_then(|it| it.current_txn_first_offset);
+        Ok(first.is_some_and(|first| first <= header.base_offset()))
+    }
+
     /// True if the log remembers the batch's producer, and has all that it sent before the batch.
     pub(crate) fn has_earlier_batches(&mut self, header: BatchHeader<'_>) -> Result<bool, StorageError> {
         self.ready()?;

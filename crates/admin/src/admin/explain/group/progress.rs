@@ -9,12 +9,13 @@ use tokio::time::{Instant, sleep};
 
 use super::partitions::{GroupOffsets, PartitionOffsets};
 use super::{Facts, STALL_MS, finding, transactions};
+use crate::admin::activity::GroupQuery;
 use crate::admin::explain::reading::{self, Reading};
-use crate::admin::explain::{Finding, Severity};
-use crate::admin::groups::{Group, GroupType};
+use crate::admin::explain::{Finding, Severity, probe};
+use crate::admin::groups::GroupType;
 use crate::admin::items::Partition;
 use crate::admin::text::duration;
-use crate::admin::{AdminClient, AdminError, group_offsets, topics};
+use crate::admin::{AdminClient, AdminError, group_control, group_offsets, topics};
 use crate::types::{CollectBTree, Ms};
 
 /// The code of the finding that takes the place of `NO_PROBLEM_FOUND` if progress was neither seen nor ruled out.
@@ -23,10 +24,6 @@ pub(super) const UNKNOWN: &str = "PROGRESS_UNKNOWN";
 /// How long offsets are watched: a little more than the default `auto.commit.interval.ms`.
 const WATCH: Duration = Duration::from_secs(6);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Three times the default `commit.interval.ms` of Kafka Streams.
-const STREAMS_STALL_MS: Ms = 90_000;
-/// Three times the default `offset.flush.interval.ms` of Kafka Connect.
-const CONNECT_STALL_MS: Ms = 180_000;
 
 pub(super) type Selection<'a> = BTreeMap<&'a Partition, &'a PartitionOffsets>;
 
@@ -37,7 +34,10 @@ struct Observation {
     has_old_backlog: bool,
     /// The time since its member's last commit or assignment.
     silence_ms: Option<Ms>,
-    has_recent_commit: bool,
+    /// The client commits less often than the watch lasts, and its last commit is not overdue.
+    is_between_commits: bool,
+    /// The client has committed the same offset again.
+    has_repeated: bool,
     has_moved: bool,
     has_member_moved: bool,
 }
@@ -53,27 +53,15 @@ enum Progress {
 
 impl Observation {
     fn progress(self, stall_ms: Ms) -> Progress {
-        // The watch is too short for a client that commits seldom, so its silence there proves nothing.
-        let commits_seldom = stall_ms > STALL_MS;
         match (self.has_old_backlog, self.silence_ms) {
             (true, _) if self.has_moved => Progress::Lags,
-            (false, _) if self.has_moved || (commits_seldom && self.has_recent_commit) => Progress::KeepsUp,
+            (false, _) if self.has_moved || self.is_between_commits => Progress::KeepsUp,
             (true, Some(ms)) if ms >= stall_ms => Progress::NotCommitting(ms),
-            // A member that works through one partition may leave its others alone for a while.
-            (true, _) if !commits_seldom && !self.has_member_moved => Progress::NotMoving,
+            // The absence of a commit during the watch proves nothing. A member that works through one partition may also leave its
+            // others alone for a while.
+            (true, _) if self.has_repeated && !self.has_member_moved => Progress::NotMoving,
             _ => Progress::Unknown,
         }
-    }
-}
-
-/// How long the group's clients may go without a commit.
-fn stall_ms(group: &Group) -> Ms {
-    if group.group_type == GroupType::Streams || group.assignor == "stream" {
-        STREAMS_STALL_MS
-    } else if group.members.iter().any(|it| it.client_id.starts_with("connector-consumer-")) {
-        CONNECT_STALL_MS
-    } else {
-        STALL_MS
     }
 }
 
@@ -140,7 +128,7 @@ async fn with_old_backlog<'a>(
     behind: &Selection<'a>,
 ) -> Result<BTreeSet<&'a Partition>, AdminError> {
     let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
-    let since = facts.now_ms.saturating_sub(stall_ms(&facts.group)).max(0);
+    let since = facts.now_ms.saturating_sub(facts.commit_stall_ms()).max(0);
     let recent = topics::offsets_at(client, &partitions, since).await?;
     // Without a commit, auto.offset.reset may have skipped everything from before the assignment.
     let uncommitted: Vec<Partition> =
@@ -174,18 +162,24 @@ async fn observe<'a>(
     facts: &Facts,
     behind: &Selection<'a>,
 ) -> Result<BTreeMap<&'a Partition, Progress>, AdminError> {
-    let (stall_ms, last_commits) = (stall_ms(&facts.group), last_commits_by_member(facts));
+    let (stall_ms, last_commits) = (facts.commit_stall_ms(), last_commits_by_member(facts));
     let old = with_old_backlog(client, facts, behind).await?;
+    let is_share = facts.group.group_type == GroupType::Share;
+    let commits_seldom = facts.framework_stall_ms().is_some()
+        || facts.commit_interval_ms().is_some_and(|ms| u128::from(ms.unsigned_abs()) > WATCH.as_millis());
+    let is_repeating = facts.activity.as_ref().is_some_and(|it| it.repeating_ms >= stall_ms);
     let (mut observations, mut watched) = (BTreeMap::new(), Selection::new());
     for (&partition, &it) in behind {
-        let last_commit = owner_id(it).and_then(|id| last_commits.get(id).copied());
+        let own_commit = facts.activity.as_ref().and_then(|it| it.last_commits.get(partition).copied());
+        let last_commit = owner_id(it).map_or(own_commit, |id| last_commits.get(id).copied());
+        let is_recent = |commit: Option<Ms>| commit.is_some_and(|at| facts.age(at) < stall_ms);
         // The members of a share group acknowledge records instead of committing.
-        let last_sign =
-            last_commit.max(assigned_at(facts)).filter(|_| facts.group.group_type != GroupType::Share);
+        let last_sign = last_commit.max(assigned_at(facts)).filter(|_| !is_share && it.owner.is_some());
         let observation = Observation {
             has_old_backlog: old.contains(partition),
             silence_ms: last_sign.map(|at| facts.age(at)),
-            has_recent_commit: last_commit.is_some_and(|at| facts.age(at) < stall_ms),
+            is_between_commits: commits_seldom && is_recent(last_commit),
+            has_repeated: is_share || (is_repeating && is_recent(own_commit)),
             ..Observation::default()
         };
         if matches!(observation.progress(stall_ms), Progress::NotMoving | Progress::Unknown) {
@@ -193,12 +187,13 @@ async fn observe<'a>(
         }
         observations.insert(partition, observation);
     }
-    let moved = watch(client, facts, &watched).await?;
+    let [moved, recommitted] = watch(client, facts, &watched).await?;
     let members: BTreeSet<_> = moved.iter().map(|it| owner_id(behind[*it])).collect_btree();
     let progress = observations.into_iter().map(|(partition, it): (&Partition, Observation)| {
         let (has_moved, has_member_moved) =
             (moved.contains(partition), members.contains(&owner_id(behind[partition])));
-        (partition, Observation { has_moved, has_member_moved, ..it }.progress(stall_ms))
+        let has_repeated = it.has_repeated || recommitted.contains(partition);
+        (partition, Observation { has_moved, has_member_moved, has_repeated, ..it }.progress(stall_ms))
     });
     Ok(progress.collect_btree())
 }
@@ -214,10 +209,23 @@ async fn stalls(
     let positions: Vec<_> =
         halted.map(|(partition, _)| ((*partition).clone(), behind[*partition].next())).collect();
     let (mut failed, mut untried) = (Vec::new(), BTreeMap::new());
-    for ((partition, offset), outcome) in
-        positions.iter().zip(Box::pin(reading::at(client, &positions)).await)
-    {
-        if matches!(outcome, Reading::Failed(_) | Reading::LastMarker) {
+    let outcomes = Box::pin(reading::waiting_at(client, &positions)).await;
+    let is_undecided =
+        outcomes.len() < positions.len() || outcomes.iter().any(|it| matches!(it, Reading::Unknown(_)));
+    if is_undecided && !outcomes.contains(&Reading::Records) && has_no_lag_time(client, facts).await {
+        let is_readable = !outcomes.iter().any(|it| matches!(it, Reading::Unknown(_)));
+        // The lag time covers only committed offsets. Without Read, an open transaction may still block the group.
+        for (partition, _) in positions.iter().filter(|(partition, _)| behind[partition].committed.is_some())
+        {
+            if is_readable {
+                progress.remove(partition);
+            } else if let Some(it) = progress.get_mut(partition) {
+                *it = Progress::Unknown;
+            }
+        }
+    }
+    for ((partition, offset), outcome) in positions.iter().zip(outcomes) {
+        if matches!(outcome, Reading::Failed(_) | Reading::NoRecords) {
             progress.retain(|it, _| *it != partition);
             failed.extend(outcome.evidence(partition, *offset));
         } else {
@@ -239,7 +247,7 @@ async fn stalls(
         let fetch = untried.get(partition).map_or("", String::as_str);
         list.push(format!("{}.{detail}{fetch}", position_text(partition, behind[partition])));
     }
-    let stall = duration(stall_ms(&facts.group));
+    let stall = duration(facts.commit_stall_ms());
     let findings = [
         finding(
             "FETCH_FAILS",
@@ -297,15 +305,21 @@ fn not_moving_step(facts: &Facts) -> String {
     step
 }
 
-/// Returns the partitions that advance. It stops as soon as all have.
+/// Returns the partitions that advance, and those that receive any commit. It stops as soon as all have advanced.
 async fn watch<'a>(
     client: &AdminClient,
     facts: &Facts,
     partitions: &Selection<'a>,
-) -> Result<BTreeSet<&'a Partition>, AdminError> {
-    let (started, mut moved) = (Instant::now(), BTreeSet::new());
+) -> Result<[BTreeSet<&'a Partition>; 2], AdminError> {
+    let (started, mut moved, mut recommitted) = (Instant::now(), BTreeSet::new(), BTreeSet::new());
     while moved.len() < partitions.len() && started.elapsed() < WATCH {
         sleep(WATCH_INTERVAL).await;
+        // The commit times are read before the offsets, so a commit that advances never passes for a repeated one.
+        if let Some(before) = &facts.activity {
+            let now = group_control::activity(client, &facts.group.id).await?.unwrap_or_default();
+            let is_newer = |it: &&Partition| now.last_commits.get(*it) > before.last_commits.get(*it);
+            recommitted.extend(partitions.keys().copied().filter(is_newer));
+        }
         let committed = group_offsets::committed(client, &facts.group).await?;
         for (&partition, &before) in partitions {
             let Some(now) = committed.get(partition) else { continue };
@@ -316,7 +330,17 @@ async fn watch<'a>(
             }
         }
     }
-    Ok(moved)
+    Ok([moved, recommitted])
+}
+
+/// True if the leaders find no record that waits for the group. They skip the same batches as [`reading::waiting_at`], for all
+/// partitions at once and without Read on the topics, but do not report a read that fails.
+async fn has_no_lag_time(client: &AdminClient, facts: &Facts) -> bool {
+    let query = GroupQuery { id: Some(facts.group.id.clone()), limit: 1, ..GroupQuery::default() };
+    facts.activity.is_some()
+        && probe::within(client, probe::QUICK, Box::pin(client.group_summaries(&query)))
+            .await
+            .is_ok_and(|page| page.groups.first().is_some_and(|it| it.lag_seconds == Some(0.0)))
 }
 
 fn owner_id(partition: &PartitionOffsets) -> Option<&str> {
@@ -334,6 +358,13 @@ fn last_commits_by_member(facts: &Facts) -> BTreeMap<&str, Ms> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::group_control::GroupActivity;
+    use crate::admin::groups::Group;
+
+    fn stall_ms(group: Group, commit_interval_ms: Option<Ms>) -> Ms {
+        let activity = Some(GroupActivity { commit_interval_ms, ..GroupActivity::default() });
+        Facts { group, activity, now_ms: 0 }.commit_stall_ms()
+    }
 
     #[test]
     fn a_partition_that_did_not_move_never_counts_as_advancing() {
@@ -341,24 +372,39 @@ mod tests {
             let it = Observation {
                 has_old_backlog: bits & 1 != 0,
                 silence_ms: (bits & 2 != 0).then_some(20_000),
-                has_recent_commit: bits & 4 != 0,
+                has_repeated: bits & 4 != 0,
                 has_member_moved: bits & 8 != 0,
-                has_moved: false,
+                ..Observation::default()
             };
             assert!(!matches!(it.progress(STALL_MS), Progress::KeepsUp | Progress::Lags), "{it:?}");
         }
     }
 
     #[test]
-    fn the_commit_interval_of_streams_is_not_a_stall() {
-        let between_commits =
-            Observation { silence_ms: Some(29_000), has_recent_commit: true, ..Observation::default() };
-        let classic = Group { assignor: "stream".to_owned(), ..Group::default() };
-        for group in [classic, Group { group_type: GroupType::Streams, ..Group::default() }] {
+    fn the_time_between_two_commits_is_not_a_stall() {
+        let classic_streams = Group { assignor: "stream".to_owned(), ..Group::default() };
+        for (group, measured, interval) in [
+            (Group::default(), None, 60_000),
+            (Group::default(), Some(1), 25_000),
+            (Group::default(), Some(25_000), 25_000),
+            (Group::default(), Some(600_000), 600_000),
+            (classic_streams, Some(1), 60_000),
+            (Group { group_type: GroupType::Streams, ..Group::default() }, Some(1), 60_000),
+        ] {
+            let stall_ms = stall_ms(group, measured);
+            let between_commits = Observation {
+                silence_ms: Some(interval),
+                is_between_commits: true,
+                ..Observation::default()
+            };
             let catching_up = Observation { has_old_backlog: true, ..between_commits };
-            let blocked = Observation { silence_ms: Some(100_000), has_recent_commit: false, ..catching_up };
-            let progress = [between_commits, catching_up, blocked].map(|it| it.progress(stall_ms(&group)));
-            assert_eq!(progress, [Progress::KeepsUp, Progress::Unknown, Progress::NotCommitting(100_000)]);
+            let blocked =
+                Observation { silence_ms: Some(2 * interval), is_between_commits: false, ..catching_up };
+            let progress = [between_commits, catching_up, blocked].map(|it| it.progress(stall_ms));
+            assert_eq!(
+                progress,
+                [Progress::KeepsUp, Progress::Unknown, Progress::NotCommitting(2 * interval)]
+            );
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::progress::Selection;
 use super::{Facts, STALL_MS, finding};
+use crate::admin::explain::reading::{self, Reading};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::Partition;
 use crate::admin::text::{duration, last_argument};
@@ -40,11 +41,17 @@ fn owner<'a>(known: &'a Known, producer: i64, partition: Option<&Partition>) -> 
 }
 
 /// The text and the severity for one transaction. Those that last milliseconds are normal.
-fn assess(facts: &Facts, producer: i64, owner: Option<(&str, Ms)>) -> (String, Severity) {
-    match owner.map(|(id, start)| (id, facts.age(start))) {
+fn assess(facts: &Facts, known: &Known, producer: i64, partition: Option<&Partition>) -> (String, Severity) {
+    // A producer that commits at checkpoints, as Flink's does, has a timeout well above their interval.
+    let overdue_ms = known.get(&producer).map_or(0, |(_, it)| Ms::from(it.timeout_ms) / 2);
+    match owner(known, producer, partition).map(|(id, start)| (id, facts.age(start))) {
         Some((id, age)) => (
             format!("transaction {id} of producer {producer}, open for {}", duration(age)),
-            if age >= STALL_MS { Severity::Problem } else { Severity::Info },
+            match age {
+                ..STALL_MS => Severity::Info,
+                _ if age < overdue_ms => Severity::Warning,
+                _ => Severity::Problem,
+            },
         ),
         None => (
             format!(
@@ -70,7 +77,7 @@ pub(super) async fn pending_offsets(
         if after.pending_offsets.get(partition) == Some(producer)
             && after.last_commits.get(partition) == before.last_commits.get(partition)
         {
-            let (transaction, severity) = assess(facts, *producer, owner(&known, *producer, None));
+            let (transaction, severity) = assess(facts, &known, *producer, None);
             evidence.push(format!("An offset of {}-{} is part of {transaction}.", partition.0, partition.1));
             worst = worst.min(severity);
         }
@@ -108,11 +115,17 @@ pub(super) async fn open_transactions(
 ) -> Result<Option<Finding>, AdminError> {
     let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
     let mut blocked = oldest_open(client, &partitions).await?;
-    // A consumer's position may stop before the marker of the previous transaction. One that is further on reads uncommitted.
+    let distance = |partition: &Partition, first: &ProducerState| {
+        behind.get(partition).map_or(-1, |it| first.current_txn_start_offset.saturating_sub(it.next()))
+    };
+    // A consumer's position may stop before markers and aborted records. One that is past the transaction's start reads uncommitted.
+    let earlier = blocked.iter().filter(|(partition, first)| distance(partition, first) > 1);
+    let positions: Vec<_> =
+        earlier.map(|(partition, _)| (partition.clone(), behind[partition].next())).collect();
+    let outcomes = positions.iter().zip(Box::pin(reading::waiting_at(client, &positions)).await);
+    let arrived: Vec<_> = outcomes.filter(|(_, it)| *it == Reading::NoRecords).map(|(it, _)| &it.0).collect();
     blocked.retain(|partition, first| {
-        behind
-            .get(partition)
-            .is_some_and(|it| (0..=1).contains(&first.current_txn_start_offset.saturating_sub(it.next())))
+        (0..=1).contains(&distance(partition, first)) || arrived.contains(&partition)
     });
     if blocked.is_empty() {
         return Ok(None);
@@ -125,9 +138,9 @@ pub(super) async fn open_transactions(
     for (partition, it) in &blocked {
         let (producer, offset) = (it.producer_id.0, it.current_txn_start_offset);
         if after.get(partition).is_some_and(|it| it.current_txn_start_offset == offset) {
-            let (transaction, mut severity) =
-                assess(facts, producer, owner(&known, producer, Some(partition)));
-            if severity == Severity::Warning && facts.age(it.last_timestamp) >= STALL_MS {
+            let (transaction, mut severity) = assess(facts, &known, producer, Some(partition));
+            if owner(&known, producer, Some(partition)).is_none() && facts.age(it.last_timestamp) >= STALL_MS
+            {
                 severity = Severity::Problem;
             }
             let name = format!("{}-{}", partition.0, partition.1);

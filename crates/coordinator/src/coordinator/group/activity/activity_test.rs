@@ -124,3 +124,18 @@ fn the_history_is_bounded_and_ends_with_its_group() {
     shard.pass(shard.config.offsets_retention_ms);
     assert!(shard.hard.groups.is_empty() && shard.soft.activity.groups.is_empty());
 }
+
+#[test]
+fn the_commit_interval_is_measured_and_repeated_offsets_are_timed() {
+    let mut shard = TestShard::new();
+    let mut commit_after = |ms, offset| {
+        shard.pass(ms);
+        shard.commit("", -1, offset).unwrap();
+        (shard.activity().commit_interval_ms, shard.activity().repeating_ms)
+    };
+    assert_eq!(commit_after(0, 1), (0, 0));
+    assert_eq!(commit_after(60_000, 2), (60_000, 0));
+    assert_eq!(commit_after(1000, 2), (45_000, 0), "one early commit does not erase the interval");
+    assert_eq!(commit_after(60_000, 2), (60_000, 60_000));
+    assert_eq!(commit_after(2 * COMMIT_INTERVAL_MAX_MS, 3), (60_000, 0), "downtime is not an interval");
+}

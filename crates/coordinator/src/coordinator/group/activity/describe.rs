@@ -31,6 +31,8 @@ pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<Descr
     if let Some(history) = soft.activity.groups.get(id) {
         response.rebalances = history.rebalances.iter().rev().cloned().collect();
         response.rejected_commits = history.rejections.iter().rev().cloned().collect();
+        response.commit_interval_ms = history.commit_interval_ms;
+        response.repeating_ms = history.repeats.map_or(0, |[first, last]| last.saturating_sub(first));
         for it in &history.rewinds {
             let topic = response.topics.iter_mut().filter(|topic| topic.name == it.topic);
             if let Some(commit) =

@@ -1,6 +1,6 @@
 //! The recent rebalances and rejected commits of each group, for `ottla explain group` and the console.
 //!
-//! This is soft state: it is bounded, and starts empty after a failover. Heartbeats and commits that change nothing do not touch it.
+//! This is soft state: it is bounded, and starts empty after a failover. Heartbeats that change nothing do not touch it.
 
 mod describe;
 mod epochs;
@@ -27,6 +27,8 @@ const REJECTIONS_MAX: usize = 4;
 const REWINDS_MAX: usize = 4;
 /// Rewinds that are further apart are not a loop.
 const REWIND_INTERVAL_MAX_MS: Ms = 600_000;
+/// A longer time between two commits is an interruption, and not the client's commit interval.
+const COMMIT_INTERVAL_MAX_MS: Ms = 1_800_000;
 pub(super) const AWAITED_MEMBERS_MAX: usize = 100;
 /// Ids and reasons come from clients, and may have 32 KiB each.
 pub(super) const TEXT_BYTES_MAX: usize = 255;
@@ -49,6 +51,10 @@ struct History {
     rebalances: Vec<RebalanceEntry>,
     rejections: Vec<RejectedCommits>,
     rewinds: Vec<Rewinds>,
+    /// The recent time between two commits of a partition, or 0 if it is unknown.
+    commit_interval_ms: Ms,
+    /// The times of the first and the last commit since an offset last advanced.
+    repeats: Option<[Ms; 2]>,
     /// When a member of a consumer, share or streams group last moved towards its target.
     progress_at: Ms,
     /// When the last two plain commits of clients that are not members arrived, the newer first.
@@ -193,6 +199,29 @@ impl Activity {
         let count = known.map_or(0, |at| history.rejections.remove(at).count).saturating_add(1);
         let rejections = RejectedCommits { member, error_code: error.code(), count, last_time_ms: now };
         push_bounded(&mut history.rejections, rejections, REJECTIONS_MAX);
+    }
+
+    /// Measures how often the group commits, so that the time between two commits is not taken for a stall.
+    pub(super) fn record_commit(&mut self, hard: &Hard, commit: &OffsetCommit, now: Ms) {
+        let Some(committed) = hard.offsets.of(&commit.group) else { return };
+        let (mut previous, mut advances) = (None, false);
+        for topic in &commit.topics {
+            let offsets = committed.get(&topic.name);
+            for partition in &topic.partitions {
+                let before = offsets.and_then(|it| it.get(&partition.index));
+                previous = previous.max(before.map(|it| it.commit_timestamp));
+                advances |= before.is_none_or(|it| it.offset < partition.offset);
+            }
+        }
+        let history = self.history(&commit.group);
+        history.repeats = (!advances).then(|| [history.repeats.map_or(now, |[first, _]| first), now]);
+        // The time across a rebalance may include the downtime of the application.
+        let rebalanced_at = history.rebalances.last().map_or(0, |it| it.time_ms);
+        let gap = previous.filter(|at| *at >= rebalanced_at).map(|at| now.saturating_sub(at).max(1));
+        if let Some(gap) = gap.filter(|gap| *gap <= COMMIT_INTERVAL_MAX_MS) {
+            // One extra commit, such as a savepoint's, must not erase a long interval.
+            history.commit_interval_ms = gap.max(history.commit_interval_ms / 4 * 3);
+        }
     }
 
     /// Notes the offsets of an accepted commit that are below the committed ones. A client that watches the offsets would take the
