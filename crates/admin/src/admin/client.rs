@@ -11,17 +11,19 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::error::HANDSHAKE_FAILED;
+use super::error::{HANDSHAKE_FAILED, is_failed_handshake};
+use super::health::{Code, NodeReport, ReportQuery};
 use super::{Address, AdminError, ClientSettings, KafkaError};
 use crate::client::connector::Connector;
 use crate::client::{CallError, Connection, ConnectionSettings};
 use crate::config::endpoint::SecurityProtocol;
 use crate::config::property::one_line;
-use crate::env::net::BoxFuture;
+use crate::env::net::{BoxFuture, Conn};
 use crate::env::{Env, Net as _};
-use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest};
+use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, MetadataRequest};
 use crate::types::{ErrorCode, Ms, NodeId};
 use crate::wire::versions;
 
@@ -30,6 +32,8 @@ pub const CLIENT_SOFTWARE_NAME: &str = "ottla";
 /// How long the other addresses are waited for after a broker with stale metadata has responded.
 const CURRENT_BROKER_WAIT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the bootstrap server may take to say why another broker does not respond.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lets a broker report its own timeout before the client gives up on the connection.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(5);
 /// Long enough for a failover, and short enough for a person who waits for the error.
@@ -367,7 +371,7 @@ impl AdminClient {
             return Err(rejection.unwrap_or_else(unreachable));
         }
         Err(AdminError::Unreachable(format!(
-            "Cannot connect to {}. Start a node with `ottla start`, or name another one with --bootstrap-server",
+            "Cannot connect to {}. Check that the node is running and that the address is right, or name another node with --bootstrap-server",
             failures.join(", ")
         )))
     }
@@ -407,7 +411,8 @@ impl AdminClient {
                 }
                 Ok(link) => return Ok(Some(link)),
                 Err(AdminError::Unreachable(why)) => failures.push(format!("{address} ({why})")),
-                Err(error) if fails_fast => return Err(error),
+                // A broker that is exiting fails the handshake too, and must not hide the others.
+                Err(error) if fails_fast && !is_failed_handshake(&error) => return Err(error),
                 Err(error) => result = Err(error),
             }
         }
@@ -424,26 +429,61 @@ impl AdminClient {
             ))
         };
         let address = self.brokers.lock().get(&id).cloned().ok_or_else(offline)?;
-        self.open(&address).await.map_err(|error| {
-            let AdminError::Unreachable(why) = error else { return error };
-            self.brokers.lock().remove(&id);
-            let bootstrap = self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
-            AdminError::Unreachable(format!(
-                "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
-                 ({why}). If the broker is running and not frozen, set its advertised.listeners to an address that this machine can reach"
-            ))
-        })
+        let why = match self.open(&address).await {
+            Err(AdminError::Unreachable(why)) => why,
+            other => return other,
+        };
+        self.brokers.lock().remove(&id);
+        if let Some(cause) = self.connection_limit_of(id).await {
+            return Err(AdminError::Unreachable(format!(
+                "Broker {id} at {address} has reached its connection limit: {cause}. Raise the limit, or stop the clients that leak connections"
+            )));
+        }
+        let bootstrap =
+            self.links.lock().get(&Target::Any).map_or_else(String::new, |link| format!(" {}", link.address));
+        Err(AdminError::Unreachable(format!(
+            "The bootstrap server{bootstrap} responded, but broker {id} advertises {address}, which is unreachable from here \
+             ({why}). If the broker is running and not frozen, set its advertised.listeners to an address that this machine can reach"
+        )))
+    }
+
+    /// Asks the bootstrap server, on the connection that is open, whether broker `id` is at `max.connections`.
+    pub(super) async fn connection_limit_of(&self, id: NodeId) -> Option<String> {
+        let link = self.links.lock().get(&Target::Any).cloned().filter(|_| !self.is_source())?;
+        link.api_versions.api_keys.iter().find(|api| api.api_key == DescribeClusterRequest::KEY)?;
+        let (deadline, (sender, result)) =
+            (Instant::now() + self.timeout + RESPONSE_MARGIN, oneshot::channel());
+        // A call that is cancelled closes its connection, which other requests share.
+        self.env.tasks.spawn("connection limit", async move {
+            _ = sender
+                .send(link.connection.call(0, &ReportQuery::ConnectionLimitOf(id).request(), deadline).await);
+        });
+        let response = timeout(RELAY_TIMEOUT, result).await.ok()?.ok()?.ok()?;
+        let occurrences =
+            NodeReport::of(&response)?.conditions.0.remove(Code::ConnectionLimitReached.info().name)?;
+        occurrences.details.first().map(|cause| one_line(cause))
     }
 
     async fn open(&self, address: &Address) -> Result<Link, AdminError> {
         let limit = self.timeout.min(CONNECT_TIMEOUT);
-        let timed_out = |_| AdminError::Unreachable(format!("no response within {} ms", limit.as_millis()));
-        timeout(limit, self.handshake(address, Instant::now() + 2 * limit)).await.map_err(timed_out)?
+        let timed_out =
+            |hint| AdminError::Unreachable(format!("no response within {} ms{hint}", limit.as_millis()));
+        let deadline = Instant::now() + limit;
+        let conn = timeout_at(deadline, self.connector.connect(&address.host, address.port)).await;
+        let conn =
+            conn.map_err(|_| timed_out(""))?.map_err(|error| AdminError::Unreachable(error.to_string()))?;
+        let link = timeout_at(deadline, self.handshake(conn, address, deadline + limit)).await;
+        link.map_err(|_| {
+            timed_out(" on an established connection: the node may be at max.connections, or frozen")
+        })?
     }
 
-    async fn handshake(&self, address: &Address, deadline: Instant) -> Result<Link, AdminError> {
-        let conn = self.connector.connect(&address.host, address.port).await;
-        let conn = conn.map_err(|error| AdminError::Unreachable(error.to_string()))?;
+    async fn handshake(
+        &self,
+        conn: Box<dyn Conn>,
+        address: &Address,
+        deadline: Instant,
+    ) -> Result<Link, AdminError> {
         let mismatch = |why: String| {
             if self.is_source() {
                 // A source broker that restarts fails in the same way, so this is retriable.

@@ -16,6 +16,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::telemetry::text::counted;
+
 /// Counts connections of one broker: in all, by listener and by address.
 pub struct ConnectionLimits {
     most: RwLock<Most>,
@@ -124,6 +126,26 @@ impl ConnectionLimits {
         }
         counts.make_room(most.in_all);
         Ok(ConnectionPermit { limits: Arc::clone(self), listener: Arc::clone(listener), ip, number, place })
+    }
+
+    /// Names the limit for which connections wait at `entrance`.
+    pub(super) fn describe_limit(&self, entrance: &Entrance) -> String {
+        let (most, counts) = (self.most.read(), self.counts.lock());
+        let at_listener = counts.by_listener.get(&entrance.listener).copied().unwrap_or(0);
+        match most.per_listener.get(&*entrance.listener).filter(|max| at_listener >= **max) {
+            Some(max) => {
+                let name = entrance.listener.to_ascii_lowercase();
+                format!(
+                    "it has {} and listener.name.{name}.max.connections is {max}",
+                    counted(at_listener, "connection")
+                )
+            }
+            None => format!(
+                "the node has {} and max.connections is {}",
+                counted(counts.in_all, "connection"),
+                most.in_all
+            ),
+        }
     }
 
     /// How many connections there are.

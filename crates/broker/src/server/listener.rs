@@ -166,10 +166,12 @@ impl Server {
                     }
                 }
                 // Those behind it wait too, where the system keeps them.
+                let cause = || limits.describe_limit(&entrance);
                 let admitted = tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
                     admitted = limits.admit(&entrance, peer.ip()) => admitted,
+                    never = services.connection_waits.report_wait(&broker, &entrance.listener, cause) => match never {},
                 };
                 let mut info = ConnectionInfo::secured(
                     Arc::clone(&self.info),
