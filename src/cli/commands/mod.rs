@@ -81,9 +81,13 @@ impl Context<'_> {
     }
 
     pub(super) async fn connect(&self) -> Result<AdminClient, AdminError> {
+        self.connect_with(&self.settings()?).await
+    }
+
+    pub(super) async fn connect_with(&self, settings: &ClientSettings) -> Result<AdminClient, AdminError> {
         let client = match self.connection.waits_for_broker {
-            true => startup_wait::connect(self).await?,
-            false => AdminClient::connect(self.env, &self.settings()?).await?,
+            true => startup_wait::connect(self, settings).await?,
+            false => AdminClient::connect(self.env, settings).await?,
         };
         client.stale_metadata_warning().inspect(|warning| self.out.warn_once(warning));
         Ok(client)

@@ -12,6 +12,10 @@ use crate::schema::mirror::{SourceAccess, SourceConfig};
 use crate::security::sasl::jaas;
 use crate::security::{ListenerConfig, tls};
 
+/// The default `client.id` with which a mirror connects to its source.
+pub const MIRROR_CLIENT_ID: &str = "ottla-mirror";
+/// The same for a backup.
+pub const BACKUP_CLIENT_ID: &str = "ottla-backup";
 /// Kafka's own allow-lists do not apply: they name the broker's credentials, which a mirror would send to any host.
 const ALLOWED_FILES: &str = "ottla.mirror.allowed.files";
 const ALLOWED_URLS: &str = "ottla.mirror.allowed.urls";
@@ -135,7 +139,7 @@ pub fn client_settings(access: &SourceAccess, system_properties: &Props) -> Resu
     visible.insert("org.apache.kafka.sasl.oauthbearer.allowed.files".to_owned(), list(ALLOWED_FILES));
     let mut props = access.config.0.clone();
     props.insert("bootstrap.servers".to_owned(), access.bootstrap_servers.clone());
-    props.entry("client.id".to_owned()).or_insert_with(|| "ottla-mirror".to_owned());
+    props.entry("client.id".to_owned()).or_insert_with(|| MIRROR_CLIENT_ID.to_owned());
     Ok(ClientSettings { props, system_properties: visible })
 }
 

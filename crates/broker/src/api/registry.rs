@@ -215,6 +215,10 @@ pub static PRIVATE: &[Entry] = &[
 pub static NOT_SERVED: &[(&[i16], &str)] =
     &[(&[52, 53, 54], "controllers speak Raft among themselves, not KRaft's calls")];
 
+pub(crate) const LOGIN_TIMED_OUT: &str =
+    "the client did not authenticate within connection.authentication.timeout.ms";
+const WITHOUT_PROOF: &str = "without a current proof of membership";
+
 /// The APIs of KIP-714.
 pub const CLIENT_METRICS: [i16; 2] = [GetTelemetrySubscriptions::KEY, PushTelemetry::KEY];
 
@@ -282,7 +286,10 @@ fn dispatch(
     let (key, version) = (cx.api_key, cx.version);
     let served = find(key).or_else(|| find_private(key)).filter(|entry| entry.is_served(broker, connection));
     let Some(entry) = served else {
-        return close(format!("{name} is not served on {} ({})", connection.listener.name, client(&cx)));
+        let why = format!("{name} is not served on {} ({})", connection.listener.name, client(&cx));
+        let needs_proof =
+            find_private(key).is_some_and(|it| it.on == On::InterBroker && connection.listener.serves(it.on));
+        return close(if needs_proof { format!("{why} {WITHOUT_PROOF}") } else { why });
     };
     if !entry.versions.contains(&version) {
         if key == ApiVersions::KEY {
@@ -341,8 +348,12 @@ fn client(cx: &RequestContext) -> String {
 /// Logs that a connection was ended for what came through it; at most a few lines a second, since whoever sends
 /// nonsense can send much of it.
 pub fn log_refusal(broker: &Broker, connection: &ConnectionInfo, why: &str) {
-    // A failed produce is recorded under its topic, unless its error is routine.
-    if !why.starts_with(Produce::UNACKNOWLEDGED_FAILURE) {
+    // A failed produce is recorded under its topic, unless its error is routine. Healthy nodes cause the other two: a node's proof is
+    // outdated for a moment after its peer restarts, and a cancelled call leaves its connection in the middle of the handshake.
+    if !(why.starts_with(Produce::UNACKNOWLEDGED_FAILURE)
+        || why.ends_with(WITHOUT_PROOF)
+        || why == LOGIN_TIMED_OUT)
+    {
         super::rejections::record_connection(&connection.security, connection.peer, "CONNECTION_CLOSED", why);
     }
     if broker.refusals.allow() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::completion::CompletedRequest;
 use super::{ConnectionInfo, RequestContext};
+use crate::admin::source_config::{BACKUP_CLIENT_ID, MIRROR_CLIENT_ID};
 use crate::schema::messages::list_rejections::ListedRejection;
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource, ResourceType};
@@ -16,6 +17,12 @@ use crate::wire::versions;
 const TEXT_BYTES_MAX: usize = 300;
 
 impl RequestContext {
+    /// The client id, if it is that of a mirror or a backup. They learn the log start offset from `OFFSET_OUT_OF_RANGE`, and report the
+    /// records that they have missed themselves.
+    pub(super) fn copier_id(&self) -> Option<&'static str> {
+        [MIRROR_CLIENT_ID, BACKUP_CLIENT_ID].into_iter().find(|it| **it == *self.client_id)
+    }
+
     /// Records the outcome of a request for `resource`, unless it is a success or routine.
     #[inline]
     pub(super) fn record_outcome(&self, resource: Resource<'_>, error: ErrorCode) {
@@ -44,6 +51,9 @@ impl RequestContext {
     ) {
         // `record_denial` has recorded a denial under the resource that was denied.
         if is_routine(error) || error.name().ends_with("AUTHORIZATION_FAILED") {
+            return;
+        }
+        if error == ErrorCode::OffsetOutOfRange && self.copier_id().is_some() {
             return;
         }
         let rejection = ListedRejection {

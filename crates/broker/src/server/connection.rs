@@ -644,7 +644,7 @@ impl Connection {
             return Poll::Ready(Err(Ending::Excess));
         }
         if self.handshake.as_mut().is_some_and(|handshake| handshake.poll_timed_out(cx).is_ready()) {
-            return Poll::Ready(Err(Ending::Unauthenticated(handshake::TIMED_OUT)));
+            return Poll::Ready(Err(Ending::Unauthenticated(registry::LOGIN_TIMED_OUT)));
         }
         self.reserve_login_memory()?;
         // Before the socket: a client that always has another request ready would be served on.

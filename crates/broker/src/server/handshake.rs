@@ -19,9 +19,6 @@ use crate::env::{Conn, Signal};
 /// Every unauthenticated connection may hold this much memory for its requests.
 const FREE_BYTES: usize = 4 << 10;
 
-pub(super) const TIMED_OUT: &str =
-    "the client did not authenticate within connection.authentication.timeout.ms";
-
 pub(super) const OUT_OF_MEMORY: &str = "unauthenticated clients have used up the memory for SASL messages";
 
 /// The memory that is charged for a request of `bytes` while it waits, for example for the failure delay or a key set. Its handler may
@@ -83,7 +80,7 @@ impl Handshake {
             () = stop.cancelled() => return None,
             () = poll_fn(|_| if place.is_needed() { Poll::Ready(()) } else { Poll::Pending }) => return None,
             () = &mut self.deadline => {
-                registry::log_refusal(broker, info, TIMED_OUT);
+                registry::log_refusal(broker, info, registry::LOGIN_TIMED_OUT);
                 return None;
             }
             accepted = Box::pin(tls.accept(conn)) => accepted,

@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::metrics::{self, Metrics};
 use super::{StoreArgs, TopicArgs, age, failure, inspect, size, watched};
-use crate::admin::{AdminError, text};
+use crate::admin::source_config::BACKUP_CLIENT_ID;
+use crate::admin::{AdminClient, AdminError, text};
 use crate::backup::create::{Backup, CreateOptions};
 use crate::backup::format::{Gap, Manifest};
 use crate::backup::prune::{PruneOptions, PruneReport, prune};
@@ -155,6 +156,12 @@ fn is_prune_due<T>(added: &Result<T, BackupError>) -> bool {
     matches!(added, Ok(_) | Err(BackupError::Store(_)))
 }
 
+async fn connect(cx: &Context<'_>) -> Result<Arc<AdminClient>, AdminError> {
+    let mut settings = cx.settings()?;
+    settings.props.entry("client.id".to_owned()).or_insert_with(|| BACKUP_CLIENT_ID.to_owned());
+    Ok(Arc::new(cx.connect_with(&settings).await?))
+}
+
 async fn once(
     cx: &Context<'_>,
     store: Arc<BackupStore>,
@@ -162,7 +169,7 @@ async fn once(
     keep: Option<Ms>,
 ) -> Result<(), AdminError> {
     let (mut backup, progress) =
-        (Backup::new(Arc::clone(&store), Arc::new(cx.connect().await?), options), Progress::default());
+        (Backup::new(Arc::clone(&store), connect(cx).await?, options), Progress::default());
     let added = watched(cx.out, &progress, async { Ok(backup.add_point(&progress).await) }).await?;
     let pruned = match keep.filter(|_| is_prune_due(&added)) {
         Some(keep_ms) => {
@@ -240,11 +247,7 @@ async fn add_points(
             }
             let backup = match &mut backup {
                 Some(backup) => backup,
-                none => none.insert(Backup::new(
-                    Arc::clone(store),
-                    Arc::new(cx.connect().await?),
-                    options.clone(),
-                )),
+                none => none.insert(Backup::new(Arc::clone(store), connect(cx).await?, options.clone())),
             };
             let result = backup.add_point(&metrics.progress).await;
             // A prune fails for a URL without a backup.

@@ -94,7 +94,7 @@ impl Served for Fetch {
         let wait = if is_idle { aligned_wait(cx.broker.clock.now(), request.max_wait_ms) } else { wait };
         let mut deadline = Instant::now() + wait;
         // It is a part of the request, whose memory would be kept for as long as the client likes to wait.
-        cx.client_id = StrBytes::default();
+        cx.client_id = StrBytes::from_static_str(cx.copier_id().unwrap_or_default());
         let mut parked = Parked::new(cx, pass);
         let answer = Box::pin(async move {
             let waiter = Arc::clone(&parked.cx.connection.fetch_waiter);
