@@ -96,7 +96,7 @@ class Migration:
     def __init__(self, cluster, home):
         self.cluster, self.home = cluster, home
         self.ports = [{9092: node.port, 9093: node.controller_port} | {port: free_port() for port in (9094, 9095, 9096)} for node in cluster.nodes]
-        self.blocks = [code for _, _, code in BLOCK.findall(section("A running cluster"))]
+        self.blocks = [code for _, language, code in BLOCK.findall(section("A running cluster")) if language == "properties"]
 
     def client(self, user):
         return {
@@ -194,7 +194,8 @@ class Services:
 
 @pytest.mark.long
 def test_rolling_restarts_secure_a_cluster_without_a_failed_call(ends, new_broker, reader, tmp_path):
-    reader.follow(examples(section("A new cluster"))[0])
+    for example in examples(section("A new cluster"))[:2]:
+        reader.follow(example)
     store = tmp_path / "store"
     store.mkdir()
     cluster = ends(Cluster("securing", nodes=4, properties=TIERING | {"remote.storage.url": store.as_uri()}))

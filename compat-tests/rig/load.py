@@ -98,10 +98,10 @@ def consume(cluster, topic, count=None, seconds=120):
     return got
 
 
-def records(broker, topic, isolation="read_committed", seconds=120):
+def records(broker, topic, isolation="read_committed", seconds=120, settings=None):
     """All that a reader of this kind has, up to the end. That of committed records moves when markers are written."""
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": topic + "-reader", "enable.auto.commit": False, "auto.offset.reset": "earliest",
-                         "isolation.level": isolation, "enable.partition.eof": True, "fetch.wait.max.ms": 50, "log_level": 0})
+                         "isolation.level": isolation, "enable.partition.eof": True, "fetch.wait.max.ms": 50, "log_level": 0, **(settings or {})})
     partitions = answered(lambda: consumer.list_topics(topic, 30)).topics[topic].partitions
     consumer.assign([TopicPartition(topic, p, 0) for p in partitions])
     found, ended, end = [], set(), time.monotonic() + seconds

@@ -35,9 +35,9 @@ class S3Object(NamedTuple):
 
 
 class Minio:
-    def __init__(self, name: str) -> None:
-        self.port = free_port()
-        self.address = f"127.0.0.1:{self.port}"
+    def __init__(self, name: str, host: str = "127.0.0.1") -> None:
+        self.host, self.port = host, free_port()
+        self.address = f"{host}:{self.port}"
         self.endpoint = f"http://{self.address}"
         self.dir = places.RUN / f"{name}-minio-{os.getpid()}"
         shutil.rmtree(self.dir, ignore_errors=True)
@@ -70,7 +70,7 @@ class Minio:
                           "remote.storage.access.key.id": ACCESS_KEY, "remote.storage.secret.access.key": SECRET_KEY}
 
     def connect(self) -> http.client.HTTPConnection:
-        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        return http.client.HTTPConnection(self.host, self.port, timeout=60)
 
     def signed_headers(self, method: str, path: str, query: str = "", body: bytes = b"", more: dict[str, str] | None = None) -> dict[str, str]:
         """Signature Version 4. `path`, `query` and the headers in `more` must be in canonical form."""

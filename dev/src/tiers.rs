@@ -19,9 +19,10 @@ pub(crate) const LONG_MIRRORING: &str = "mirroring_*.py";
 pub(crate) const PACKAGES: &str = "packages_*.py";
 pub(crate) const HELM_CHART: &str = "helm_chart.py";
 pub(crate) const MIXED_RELEASES: &str = "mixed_releases.py";
+pub(crate) const REHEARSAL: &str = "rehearsal.py";
 
 /// The first pattern that matches a file of `compat-tests/` gives its tier.
-const PYTHON_FILES: [(&str, Tier); 7] = [
+const PYTHON_FILES: [(&str, Tier); 8] = [
     (SMOKE, Tier::Quick),
     (CLIENTS, Tier::Full),
     (RUNBOOKS, Tier::All),
@@ -29,6 +30,7 @@ const PYTHON_FILES: [(&str, Tier); 7] = [
     (PACKAGES, Tier::All),
     (HELM_CHART, Tier::All),
     (MIXED_RELEASES, Tier::All),
+    (REHEARSAL, Tier::All),
 ];
 
 /// In the names of the Rust tests that run whole simulations, and in no test that has a deadline in real time.

@@ -40,6 +40,8 @@ pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tal
         }),
         Err(why) => Tally::of([("shipped build", Outcome::Failed(why))]),
     });
+    // It runs alone, because health reports a node that is starved of CPU time.
+    checks.merge(phases.run("rehearsal", || python::run(plan, &plan.binary(), tiers::REHEARSAL, &[])));
     // Nothing runs beside it, so that its times are those of an idle machine.
     checks.merge(Tally::of([phases.run("the README's commands", check_readme::check)]));
     fuzzed

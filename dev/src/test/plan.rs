@@ -123,7 +123,7 @@ impl Plan {
             (
                 self.tier < Tier::All,
                 "not run without --all: fuzz targets, `cargo install`, the README's commands, release checks, instruction counts, \
-                 the shipped build, the runbooks, the long compatibility tests, the Python and Java packages, the Helm chart",
+                 the shipped build, the runbooks, the rehearsal, the long compatibility tests, the Python and Java packages, the Helm chart",
             ),
         ];
         groups.into_iter().filter_map(|(is_left_out, line)| is_left_out.then_some(line)).collect()
