@@ -51,4 +51,4 @@ class Section:
 
     def codes(self) -> set[str]:
         """The findings that the section announces."""
-        return set(self.quotes) & {code for code, _, _ in FINDINGS}
+        return set(self.quotes) & {code for code, *_ in FINDINGS}
