@@ -38,7 +38,8 @@ def test_an_export_reproduces_the_settings_on_an_empty_cluster(ends, kind):
     assert source.run("apply", "-", "--prune", "--dry-run", "--exit-code", stdin=done.stdout).stdout == "Nothing to change\n"
 
     target.run("apply", "-", stdin=done.stdout)
-    expected = {"brokerDefaults": DEFAULTS | {"min.insync.replicas": "1"}, "groups": GROUPS}
+    # The controller of each single node has stored min.insync.replicas=1, which would weaken a larger cluster.
+    expected = {"brokerDefaults": DEFAULTS, "groups": GROUPS}
     until("the target has the settings", lambda: expected.items() <= exported(target).items())
 
     # A file of an earlier release has neither section.

@@ -52,7 +52,7 @@ def test_an_export_keeps_every_name_and_no_secret(ends, kind):
     assert "hunter2" not in text and all(text.count(f'name: "{name}"') == 2 for name in NAMES), text
     exported = json.loads(assert_round_trip(cli, "--json"))
     assert {section: len(entries) for section, entries in exported.items()} == {
-        "topics": 3, "users": 4, "acls": 4, "quotas": 4, "groups": 0, "brokerDefaults": 1,
+        "topics": 3, "users": 4, "acls": 4, "quotas": 4, "groups": 0, "brokerDefaults": 0,
     }
 
     if kind == "kafka":
