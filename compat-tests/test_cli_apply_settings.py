@@ -90,6 +90,7 @@ def test_group_settings_respect_scopes_and_permissions(node, admin):  # noqa: F8
     settle(team, {"groups": [{"name": "team-c", "config": config}]})
     assert "GROUP_AUTHORIZATION_FAILED" in apply(team, {"groups": [{"name": "other"}]}, status=2).stderr
     assert "CLUSTER_AUTHORIZATION_FAILED" in apply(team, {"brokerDefaults": {}}, status=2).stderr
+    assert "needs DescribeConfigs on the cluster" in apply(team, {"groups": []}, "--prune", status=1).stderr
     assert not {"groups", "brokerDefaults"} & exported(team).keys()
 
     settle(admin, {"acls": acls})
@@ -116,6 +117,22 @@ def test_drift_has_its_own_exit_status(node, admin):  # noqa: F811
     ci = login(node, "ci", "x")
     # Without SCRAM no password can be compared, and this listener cannot check SCRAM-SHA-256.
     assert [drift(cli, users(password=it)) for cli in (admin, ci) for it in "xy"] == [0, 0, 0, 3]
+
+
+def test_a_drift_check_needs_no_permission_to_write(node, admin):  # noqa: F811
+    apply(admin, {"users": [{"name": "auditor", "password": "x"}]})
+    acls = [{"principal": "User:auditor", "operations": ["Describe", "DescribeConfigs"], **it} for it in ({"topic": "*"}, {"cluster": True})]
+    settle(admin, {"acls": acls, "topics": [{"name": "audited"}]})
+    auditor = login(node, "auditor", "x")
+    assert drift(auditor, {"topics": [{"name": "audited"}]}) == 0
+    changed = [
+        {"topics": [{"name": "audited", "config": {"retention.ms": "30d"}}]}, {"topics": [{"name": "audited", "partitions": 99}]},
+        {"topics": [{"name": "missing"}]}, {"scope": {"topics": "audited"}, "topics": []},
+        {"scope": {"users": "other"}, "acls": [acls[0] | {"principal": "User:other"}]},
+    ]
+    for document in changed:
+        assert drift(auditor, document, "--prune") == 3, document
+        assert "AUTHORIZATION_FAILED" in apply(auditor, document, "--prune", "--dry-run", status=None).stderr, document
 
 
 def test_a_node_that_is_down_is_no_drift_and_no_reason_to_start_another(node):  # noqa: F811

@@ -354,6 +354,8 @@ def test_a_hanging_transaction_and_what_each_permission_shows(secured, admin, al
     produce_without_coordinator(secured, name, 4242)
     for denied in [question, ("topic", name), ("topic", "does-not-exist")]:
         assert "TOPIC_AUTHORIZATION_FAILED: This needs Describe on topic" in alice.run("explain", *denied, status=1).stderr
+    assert "REQUESTS_REJECTED" not in admin.findings("topic", name), "the commands report their own denials"
+    alice.run("topics", "describe", name, "-Xclient.id=application", status=1)
     assert "This needs Describe on the cluster" in alice.run("explain", "access", "User:alice", "Read", "topic:t", status=1).stderr
 
     admin.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Describe", "--topic", name)

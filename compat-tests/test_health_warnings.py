@@ -10,9 +10,10 @@ from rig import places
 from rig.admin import create_coordinator_topics, create_topics
 from rig.broker import Broker, free_port
 from rig.cluster import Cluster
-from rig.diagnosis import until_diagnosed, until_shown
+from rig.diagnosis import route_codes, until_diagnosed, until_shown
+from rig.load import fill
 from rig.network import Network
-from rig.prometheus import MONITORING, enable_http, node_get, promtool, samples
+from rig.prometheus import MONITORING, enable_http, node_get, promtool, samples, scraped
 from rig.wait import until
 from test_cli_resources import Cli
 from test_health_trial import health
@@ -75,13 +76,15 @@ def test_risks_are_warnings_in_every_view_until_they_are_resolved_or_silenced(en
     assert status == "healthy"
     assert found["TOPICS_AT_RISK"].splitlines() == ["__consumer_offsets has one replica", "strict needs all 3 replicas for min.insync.replicas"]
     assert found["RACKS_INCOMPLETE"] == "no broker.rack on brokers [2,3]"
-    assert found["SETTINGS_DIFFER"] == "log.retention.ms differs between brokers [1,2] and [3]"
+    assert found["SETTINGS_DIFFER"] == "log.retention.ms (or .minutes, .hours) differs between nodes [1,2] and [3]"
     assert re.fullmatch(r"broker 1: num.partitoins has no effect. Did you mean num.partitions\?\nbroker 2: num.io.threads has no effect: .*", found["SETTING_IGNORED"])
 
     assert "cannot be silenced" in silence(cli, "OFFLINE_PARTITIONS", status=1).stderr
     assert "not the code" in silence(cli, "RACKS", status=1).stderr
     silence(cli, "RACKS_INCOMPLETE,SETTING_IGNORED:num.partitoins,SETTING_IGNORED:num.io.threads")
     cli.run("configs", "set", "--broker-defaults", "log.retention.ms=86400000")
+    until_shown(first, "broker 3: log.retention.hours has no effect: log.retention.ms overrides it")
+    silence(cli, "SETTING_IGNORED:log.retention.hours")
     cli.run("configs", "delete", "--topic", "strict", "min.insync.replicas", "--yes")
     assert until_diagnosed(first, without=codes - {"TOPICS_AT_RISK"}) == {"TOPICS_AT_RISK"}
     for node in (second, third):
@@ -94,6 +97,27 @@ def test_risks_are_warnings_in_every_view_until_they_are_resolved_or_silenced(en
 
     cli.run("configs", "set", "--broker-defaults", "min.insync.replicas=1")
     until_shown(first, "broker 3: min.insync.replicas has no effect: a dynamic setting overrides it")
+    second.stop()
+    second.start()
+    assert "Configuration min.insync.replicas has no effect" in second.since_start()
+
+
+def test_a_dedicated_controller_is_compared_and_a_decommissioned_broker_is_named(ends) -> None:
+    cluster = ends(Cluster("dedicated", controllers=1, properties={"default.replication.factor": 1, "min.insync.replicas": 1}))
+    controller, broker, leaving = cluster.nodes
+    controller.properties |= {"process.roles": "controller", "listeners": f"CONTROLLER://{controller.host}:{controller.controller_port}",
+                              "advertised.listeners": None, "unclean.leader.election.enable": "true", "num.partitions": 7}
+    for node in cluster.nodes:
+        enable_http(node)
+    controller.launch()
+    cluster.start()
+    cli = Cli("-b", broker.bootstrap)
+    until("the controller's setting is compared",
+          lambda: health(cli)[1].get("SETTINGS_DIFFER") == "unclean.leader.election.enable differs between nodes [1] and [2,3]")
+
+    cli.run("cluster", "decommission", 3, "--yes")
+    until("its lease has expired", lambda: "Fencing broker 3" in controller.since_start())
+    assert route_codes(leaving) == {"BROKER_UNREGISTERED"}
 
 
 @pytest.mark.disks
@@ -109,6 +133,18 @@ def test_a_disk_is_reported_before_it_is_full(ends, free_megabytes: int, evidenc
     assert status == "healthy" and re.match(f"broker 1: {re.escape(str(disk.path))} {evidence}", found["DISK_NEARLY_FULL"]), found
     silence(cli, f"DISK_NEARLY_FULL:{disk.path}")
     until_diagnosed(node, without=["DISK_NEARLY_FULL"])
+
+
+@pytest.mark.disks
+def test_filling_a_new_broker_is_no_growth(ends) -> None:
+    cluster = ends(Cluster("new-broker", nodes=2, controllers=1, disks=1, megabytes=300))
+    cli, new = monitored(cluster), cluster.node(2)
+    [free] = until("the disk is measured", lambda: scraped(new, "ottla_disk_free_bytes"))
+    create_topics(cluster, "orders", assignment=[[1]])
+    fill(cluster, "orders", ["x" * 500_000] * 200)
+    cli.run("topics", "alter", "orders", "--replication-factor", 2, "--yes")
+    until("the new broker has measured its disk", lambda: max(scraped(new, "ottla_disk_free_bytes")) < free - 90_000_000)
+    assert "broker 2" not in health(cli)[1].get("DISK_NEARLY_FULL", "")
 
 
 @pytest.mark.network

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from confluent_kafka import Producer
 from rig import places
+from rig.cli import cli
 from rig.diagnosis import until_diagnosed
 from rig.prometheus import MONITORING, enable_http, node_get, scraped
 from rig.wait import until
@@ -82,3 +83,12 @@ def test_the_views_follow_a_mirror(new_broker):
     until_diagnosed(node, "MIRROR_SYNC_FAILING")
     until("the leader retries", lambda: scraped(node, "ottla_mirror_retrying_partitions", topic="pending") == [1])
     assert node_get(node, "/health/ready").status == 200
+
+
+def test_create_warns_of_the_settings_that_it_does_not_copy(new_broker, tmp_path):
+    source = new_broker("tiered-source", {"remote.log.storage.system.enable": "true", "remote.storage.url": f"file://{tmp_path}"})
+    cli(source, "topics create tiered -c remote.storage.enable=true")
+    cli(source, "topics create strict -c min.insync.replicas=2")
+    warnings = cli(new_broker("untiered-target"), f"mirror create move --source {source.bootstrap} --dry-run").stderr
+    assert re.search(r"(?m)remote.storage.enable is not copied.*: tiered$", warnings), warnings
+    assert re.search(r"(?m)min.insync.replicas is not copied.*: strict$", warnings), warnings

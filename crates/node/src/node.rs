@@ -263,7 +263,7 @@ impl Node {
         let limits = dynamic_config::connection_limits(env, changes, &config).await;
         let mut reception =
             Reception::new(env, &broker, Arc::clone(&security), Arc::clone(&services), limits);
-        services.disk_space.start(env, config.all_directories());
+        services.disk_space.start(env, &broker);
         if let Some(monitor) = &monitoring.monitor {
             monitor.attach(env, &broker, &to_brokers.net);
             let memory = Arc::clone(reception.request_memory());
@@ -319,6 +319,9 @@ impl Node {
             catch_up.complete().await?;
             if let Some(warning) = listeners::shared_place(&publisher.image(), config.node_id) {
                 tracing::warn!("{warning}");
+            }
+            for item in crate::api::cluster::warnings::overridden_settings(&layers.load()) {
+                tracing::warn!("Configuration {item}.");
             }
             replicas.settle_doubles(&publisher.image())?;
             replicas.sort_logs_at_start(&publisher.image(), purged);

@@ -255,9 +255,13 @@ async fn connect_and_plan(
         settings,
         principal: args.principal.as_deref(),
         prune: args.prune,
+        is_drift_check: args.exit_code,
     };
     let plan = planner.plan(manifest).await?;
-    let factors = Box::pin(FactorChanges::new(cx.out, &client, &plan, &args.moves)).await?;
+    let factors = match Box::pin(FactorChanges::new(cx.out, &client, &plan, &args.moves)).await {
+        Err(error) if args.exit_code && error.cause.is_denial() => FactorChanges::default(),
+        factors => factors?,
+    };
     Ok((client, plan, factors))
 }
 

@@ -29,6 +29,7 @@ use crate::wire::versions;
 
 /// The software name in ApiVersions.
 pub const CLIENT_SOFTWARE_NAME: &str = "ottla";
+pub const DEFAULT_CLIENT_ID: &str = "ottla-cli";
 /// How long the other addresses are waited for after a broker with stale metadata has responded.
 const CURRENT_BROKER_WAIT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -124,7 +125,7 @@ impl AdminClient {
             env: env.clone(),
             connector: Arc::new(connector),
             protocol: settings.protocol()?,
-            client_id: settings.get("client.id").unwrap_or("ottla-cli").into(),
+            client_id: settings.get("client.id").unwrap_or(DEFAULT_CLIENT_ID).into(),
             bootstrap: settings.bootstrap()?,
             dialer: None,
             source_cluster_id,

@@ -87,6 +87,11 @@ impl AdminError {
             AdminError::Usage(_) | AdminError::Other(_) => false,
         }
     }
+
+    #[doc(hidden)]
+    pub fn is_denial(&self) -> bool {
+        matches!(self, AdminError::Kafka(error) if error.code.name().ends_with("AUTHORIZATION_FAILED"))
+    }
 }
 
 pub(super) const HANDSHAKE_FAILED: &str = "accepted the connection, but the handshake failed";

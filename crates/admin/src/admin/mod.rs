@@ -51,7 +51,7 @@ pub mod transactions;
 pub mod users;
 pub mod voters;
 
-pub use client::{AdminClient, CLIENT_SOFTWARE_NAME, Dialed, Dialer, Target};
+pub use client::{AdminClient, CLIENT_SOFTWARE_NAME, DEFAULT_CLIENT_ID, Dialed, Dialer, Target};
 pub use error::{AdminError, KafkaError, is_failed_handshake};
 pub use routing::CoordinatorKind;
 pub use settings::{Address, ClientSettings};

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use super::completion::CompletedRequest;
 use super::{ConnectionInfo, RequestContext};
+use crate::admin::DEFAULT_CLIENT_ID;
+use crate::admin::health::CLIENT_ID as TRIAL_CLIENT_ID;
 use crate::admin::source_config::{BACKUP_CLIENT_ID, MIRROR_CLIENT_ID};
 use crate::schema::messages::list_rejections::ListedRejection;
 use crate::security::NodeSecurity;
@@ -75,6 +77,10 @@ impl RequestContext {
     pub(super) fn record_denial(&self, operation: Operation, resource: Resource<'_>) {
         let api = versions::api(self.api_key);
         if api.is_none_or(|api| api.name.contains("Describe") || api.name.starts_with("List")) {
+            return;
+        }
+        // ottla's commands try out what their user may do, and report a denial themselves.
+        if [DEFAULT_CLIENT_ID, TRIAL_CLIENT_ID, BACKUP_CLIENT_ID].contains(&&*self.client_id) {
             return;
         }
         let rejection = ListedRejection {

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::Request as _;
 use super::MirrorContext;
 use super::source::{self, SourceError, printable};
 use super::sync::acls;
-use super::sync::settings::{MIN_ISR_KEY, with_higher_min_isr};
+use super::sync::settings::{MIN_ISR_KEY, with_setting};
 use super::sync::source_reads::{Listing, ask, list_named, named_topics};
 use crate::admin::{AdminClient, Target, mirrors};
 use crate::config::Props;
@@ -31,6 +31,7 @@ const REQUIRED_APIS: [(&str, i16, RangeInclusive<i16>); 5] = [
 /// The most groups of one source broker whose rights are checked.
 const GROUPS_MAX: usize = 1000;
 const NAMED_MAX: usize = 5;
+const TIERED_KEY: &str = "remote.storage.enable";
 /// The authorized operations of a source that does not report them.
 const NOT_REPORTED: i32 = i32::MIN;
 
@@ -60,7 +61,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     };
     checker.topics(&context.image(), &listing);
     checker.named_topics(&topics, &listing).await.map_err(|it| it.to_string())?;
-    checker.min_isr(context, &listing).await;
+    checker.uncopied_settings(context, &listing).await;
     checker.brokers_and_groups(&listing.brokers, &groups, lists_all_groups).await;
     if check.options.copy_acls {
         checker.acls(context, &topics).await;
@@ -162,21 +163,31 @@ impl Checker<'_> {
         ));
     }
 
-    /// The setting is not copied, because it depends on the replicas in this cluster.
-    async fn min_isr(&mut self, context: &MirrorContext, listing: &Listing) {
+    /// These settings are not copied, because they depend on the replicas and the remote storage of this cluster.
+    async fn uncopied_settings(&mut self, context: &MirrorContext, listing: &Listing) {
         let defaults = context.cluster.layers.load().topic_entries(&Props::new());
         let local =
             defaults.into_iter().find(|it| it.name == MIN_ISR_KEY).and_then(|it| it.value?.parse().ok());
         let (image, local) = (context.image(), local.unwrap_or(1));
         let new: Vec<&str> =
             listing.topics.keys().map(String::as_str).filter(|it| image.topics().get(it).is_none()).collect();
-        self.result.warnings.extend(match with_higher_min_isr(self.client, &new, local).await {
-            Ok(names) => finding(
-                &format!("{MIN_ISR_KEY} is not copied, and is higher at the source than this cluster's {local}. Set it here on these topics"),
-                names.iter().map(String::as_str).collect(),
-            ),
-            Err(why) => Some(format!("Cannot read {MIN_ISR_KEY} at the source: {why}")),
-        });
+        let is_higher = |value: &str| value.parse::<i64>().is_ok_and(|it| it > local);
+        let (higher, tiered) = (
+            with_setting(self.client, &new, MIN_ISR_KEY, is_higher).await,
+            with_setting(self.client, &new, TIERED_KEY, |it| it.eq_ignore_ascii_case("true")).await,
+        );
+        for (key, found, effect) in [
+            (MIN_ISR_KEY, higher, &*format!("is higher at the source than this cluster's {local}")),
+            (TIERED_KEY, tiered, "without it the source's remote records fill the local disks"),
+        ] {
+            self.result.warnings.extend(match found {
+                Ok(names) => finding(
+                    &format!("{key} is not copied, and {effect}. Set it here on these topics"),
+                    names.iter().map(String::as_str).collect(),
+                ),
+                Err(why) => Some(format!("Cannot read {key} at the source: {why}")),
+            });
+        }
     }
 
     async fn brokers_and_groups(

@@ -103,7 +103,12 @@ impl VoterPart {
             };
             if voter_ids.contains(&id) { voters.push(replica) } else { observers.push(replica) }
         }
-        observers.extend(self.seen_observers());
+        // A removed controller that restarts as a broker is still a learner, but only its fetches are current.
+        let fetching = self.seen_observers();
+        observers.retain(|it: &ReplicaInfo| {
+            !fetching.iter().any(|seen| (seen.id, seen.directory) == (it.id, it.directory))
+        });
+        observers.extend(fetching);
         QuorumInfo {
             leader: metrics.current_leader.map(|id| id.0),
             leader_epoch: metrics.current_term as LeaderEpoch,

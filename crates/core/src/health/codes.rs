@@ -167,11 +167,14 @@ codes! {
         "Only some brokers have a rack, which stops balancing and can put all replicas in one rack",
         "Set broker.rack on every broker or on none, and restart those that change.";
     SettingsDiffer = "SETTINGS_DIFFER", Warning, "settings-ignored",
-        "Settings differ between brokers, so the cluster's behaviour depends on which broker leads",
-        "Compare them with `ottla configs describe --broker ID`, and give every broker the same value.";
+        "Settings differ between nodes, so the cluster's behaviour depends on which node leads",
+        "Compare their files and `ottla configs describe --broker ID`, and give every node the same value.";
     SettingIgnored = "SETTING_IGNORED", Warning, "settings-ignored",
         "Settings in the configuration of nodes have no effect",
         "Correct or remove them, and restart the node.";
+    BrokerUnregistered = "BROKER_UNREGISTERED", Warning, "broker-down",
+        "This broker is running, but was decommissioned or unregistered",
+        "Stop it, or restart it to use it again.";
     CertificateExpiring = "CERTIFICATE_EXPIRING", Warning, "certificate-expiring",
         "Certificates in use expire within 14 days",
         "Renew the certificates. If the files are already new, search the node's log for the rejected reload.";

@@ -97,8 +97,8 @@ pub(super) async fn require_describe_cluster(
                 Purpose::Enforce,
             ) =>
         {
-            let why = "CLUSTER_AUTHORIZATION_FAILED: this route needs Describe on the cluster. Set http.security.protocol so that \
-                       clients can authenticate, and add an ACL for the principal\n";
+            let why = "CLUSTER_AUTHORIZATION_FAILED: this route needs Describe on the cluster. Add an ACL for the principal. \
+                       Clients can authenticate only if http.security.protocol is set\n";
             (StatusCode::FORBIDDEN, why).into_response()
         }
         Ok(_) => next.run(request).await,

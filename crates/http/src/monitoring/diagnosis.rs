@@ -81,6 +81,9 @@ pub(super) enum Scope {
 
 pub(super) async fn diagnose(broker: &Broker, monitor: &Monitor, scope: Scope) -> Diagnosis {
     let (me, image) = (broker.config.node_id, broker.image());
+    // Other brokers do not serve the requests of one that has left the cluster.
+    let is_unregistered = node_report::is_unregistered(broker);
+    let scope = if is_unregistered { Scope::Node } else { scope };
     let mut checks = vec![check_broker(broker, monitor, me)];
     for other in image.brokers().unfenced().filter(|it| it.id != me && scope == Scope::Cluster) {
         checks.push(check_broker(broker, monitor, other.id));
@@ -105,6 +108,9 @@ pub(super) async fn diagnose(broker: &Broker, monitor: &Monitor, scope: Scope) -
         failed_checks,
     });
     diagnosis.add_report(None, causes);
+    if is_unregistered {
+        diagnosis.add(Code::BrokerUnregistered, format!("broker {me}"));
+    }
     if let Some(trial) = monitor.trial.get().filter(|_| scope == Scope::Cluster) {
         Box::pin(trial.run(&mut diagnosis)).await;
         // The trial's own connection may be the first that waits.

@@ -17,7 +17,7 @@ use crate::storage::validate::AppendOrigin;
 use crate::telemetry::lines::Lines;
 use crate::types::ErrorCode;
 use crate::wire::records::BatchBuilder;
-use ottla_node::node::dynamic_config::{is_cordoned, overruled, without_effect};
+use ottla_node::node::dynamic_config::{is_cordoned, without_effect};
 
 /// Where a change of a key shows.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -75,10 +75,10 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("errors.deadletterqueue.auto.create.topics.enable", "true", Shows::ShareGroups),
     ("errors.deadletterqueue.topic.name.prefix", "dead.", Shows::ShareGroups),
     ("follower.fetch.last.tiered.offset.enable", "true", Shows::Tiering),
-    ("health.silenced.warnings", "RACKS_INCOMPLETE", Shows::Health),
     ("group.consumer.assignment.interval.ms", "5", Shows::ConsumerGroups),
     ("group.share.assignment.interval.ms", "5", Shows::ShareGroups),
     ("group.streams.assignment.interval.ms", "5", Shows::ConsumerGroups),
+    ("health.silenced.warnings", "RACKS_INCOMPLETE", Shows::Health),
     (
         "listener.security.protocol.map",
         "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,X:PLAINTEXT",
@@ -305,20 +305,6 @@ fn a_listener_gets_a_limit_of_its_own_while_the_node_runs() {
             soon("the limit is taken back", || seen(node, Shows::Connections) == before).await;
         }
     });
-}
-
-#[test]
-fn who_changes_min_insync_replicas_in_the_file_alone_is_warned() {
-    let key = "min.insync.replicas";
-    let warned = |file: &[(&str, &str)]| {
-        let before = Layers::new(one_node(file));
-        let now = before.with_cluster(props(&[(key, "1")]));
-        assert_eq!(overruled(&now, &now), None, "it is said once");
-        overruled(&before, &now)
-    };
-    assert_eq!((warned(&[]), warned(&[(key, "1")])), (None, None));
-    let warning = warned(&[(key, "2")]).expect("a warning");
-    assert!(warning.contains("min.insync.replicas=2 has no effect") && warning.ends_with(" 1."), "{warning}");
 }
 
 #[test]

@@ -36,6 +36,8 @@ const DOUBLINGS_MAX: u32 = 3;
 const REGISTRATION_ATTEMPT: Duration = Duration::from_secs(5);
 /// How long a broker tries to register without a word.
 const SILENCE: Duration = Duration::from_secs(3);
+const WRONG_CLUSTER_ID: &str = "If this node or its disk is new, it was formatted with the wrong cluster id: empty the new directories, \
+                                and start it with the --cluster-id that `ottla cluster describe` prints";
 
 /// What the broker wants to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -261,7 +263,8 @@ fn explained(failed: ControllerError, registration: &BrokerRegistration, setback
     if matches!(code, ErrorCode::NotController | ErrorCode::RequestTimedOut)
         && setbacks.contains("INCONSISTENT_CLUSTER_ID")
     {
-        let why = format!("no active controller of cluster {} was found{setbacks}", registration.cluster_id);
+        let id = &registration.cluster_id;
+        let why = format!("no active controller of cluster {id} was found{setbacks}. {WRONG_CLUSTER_ID}");
         return ApiError::new(ErrorCode::InconsistentClusterId, why).into();
     }
     let why = match code {
@@ -270,7 +273,7 @@ fn explained(failed: ControllerError, registration: &BrokerRegistration, setback
         }
         ErrorCode::RequestTimedOut => format!("{}{setbacks}", ControllerError::TimedOut),
         ErrorCode::InconsistentClusterId => {
-            format!("the controllers belong to a different cluster than {}", registration.cluster_id)
+            format!("the controllers belong to a different cluster than {}. {WRONG_CLUSTER_ID}", registration.cluster_id)
         }
         ErrorCode::DuplicateBrokerRegistration => {
             format!("another running broker has node.id {}", registration.id)
@@ -453,5 +456,6 @@ mod tests {
         let foreign =
             explained(ControllerError::NotController(None), &registration, " (a:1: INCONSISTENT_CLUSTER_ID)");
         assert!(foreign.to_string().starts_with("INCONSISTENT_CLUSTER_ID"), "{foreign}");
+        assert!(foreign.to_string().contains("--cluster-id"), "{foreign}");
     }
 }

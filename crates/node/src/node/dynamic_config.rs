@@ -57,7 +57,7 @@ pub(super) fn subscribe(
                 tracing::error!("{error}. The dynamic value is ignored");
             }
             let dynamic = Arc::new(dynamic);
-            for warning in without_effect(&before, &dynamic).into_iter().chain(overruled(&before, &dynamic)) {
+            for warning in without_effect(&before, &dynamic) {
                 tracing::warn!("{warning}");
             }
             layers.store(Arc::clone(&dynamic));
@@ -65,17 +65,6 @@ pub(super) fn subscribe(
         }
     }));
     changes
-}
-
-/// A warning where `min.insync.replicas` of the file does not count. While eligible leader replicas are on (KIP-966) a cluster keeps
-/// the value of its first start, and acks=all would go on with fewer replicas than the file asks for now.
-pub fn overruled(before: &Layers, now: &Layers) -> Option<String> {
-    let key = "min.insync.replicas";
-    let (in_file, (counts, source)) = (now.file_value(key)?.trim(), now.lookup(key)?);
-    let is_new = source == Source::DynamicDefaultBroker && before.lookup(key) != now.lookup(key);
-    let why =
-        "has no effect in the file: change it for all brokers with kafka-configs.sh. The cluster's value is";
-    (is_new && counts.trim() != in_file).then(|| format!("Configuration {key}={in_file} {why} {counts}."))
 }
 
 /// A warning for each key without effect that was just set, as at the start for those in the file. Whoever set it was told that all is

@@ -9,6 +9,7 @@ use crate::cli::commands::goals::{self, GoalPlan};
 use crate::cli::commands::moves::{self, MoveArgs};
 use crate::cli::commands::output::Output;
 
+#[derive(Default)]
 pub(super) struct FactorChanges {
     /// The topics by their new replication factor.
     topics: BTreeMap<usize, BTreeSet<String>>,
@@ -24,7 +25,7 @@ impl FactorChanges {
         plan: &Plan,
         args: &MoveArgs,
     ) -> Result<FactorChanges, ApplyError> {
-        let mut changes = FactorChanges { topics: BTreeMap::new(), goals: None };
+        let mut changes = FactorChanges::default();
         for (topic, factor) in plan.changes.iter().filter_map(|it| it.replication_factor()) {
             changes.topics.entry(factor).or_default().insert(topic.to_owned());
         }
@@ -37,9 +38,7 @@ impl FactorChanges {
             let at = named
                 .max_by_key(|(topic, _)| message.contains(topic).then_some(topic.len()))
                 .and_then(|it| it.1);
-            let is_denied =
-                matches!(&cause, AdminError::Kafka(it) if it.code.name().ends_with("AUTHORIZATION_FAILED"));
-            ApplyError { at: at.filter(|_| !cause.is_retriable() && !is_denied), cause }
+            ApplyError { at: at.filter(|_| !cause.is_retriable() && !cause.is_denial()), cause }
         };
         if let Some(status) = goals::balancer(out, client, args.detach_flag()).await? {
             let objectives = changes.plan_goals().flat_map(goals::objectives).collect();

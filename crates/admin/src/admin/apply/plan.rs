@@ -63,6 +63,8 @@ pub struct Planner<'a> {
     /// The caller's principal, if the command line names it.
     pub principal: Option<&'a str>,
     pub prune: bool,
+    /// The plan is only compared with the cluster, so the caller needs no permission to carry it out.
+    pub is_drift_check: bool,
 }
 
 impl Planner<'_> {
@@ -115,10 +117,16 @@ impl Planner<'_> {
             _ => 2 * u8::from(change.is_destructive()),
         });
         for change in &plan.changes {
-            change.validate(self.client, self.env).await?;
+            self.unless_only_compared(change.validate(self.client, self.env).await)?;
         }
-        self.check_access_changes(&plan).await?;
+        self.unless_only_compared(self.check_access_changes(&plan).await)?;
         Ok(plan)
+    }
+
+    /// Drops the denial of a change that a drift check will not make.
+    fn unless_only_compared(&self, checked: Result<(), ApplyError>) -> Result<(), ApplyError> {
+        checked
+            .or_else(|error| if self.is_drift_check && error.cause.is_denial() { Ok(()) } else { Err(error) })
     }
 
     async fn topics(
@@ -173,7 +181,10 @@ impl Planner<'_> {
             plan.add("create", Some(*at), Request::CreateTopic(name.clone(), new), shown);
         }
         omitted.retain(|it| self.prune && scope.owns_topic(&it.name) && !prune::is_internal(it));
-        Ok(prune::plan_deletions(self.client, plan, omitted).await?)
+        let deleted = prune::plan_deletions(self.client, plan, omitted).await?;
+        self.unless_only_compared(
+            prune::check_permission(self.client, &deleted).await.map_err(ApplyError::from),
+        )
     }
 
     /// Brokers do not reveal the user that they log in as, so every user with their mechanism and permission counts.

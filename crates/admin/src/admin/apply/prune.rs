@@ -75,13 +75,14 @@ fn possible_owner(name: &str, entries: Option<&[ConfigEntry]>) -> Option<&'stati
 }
 
 /// Plans the deletion of topics that the files own and omit. DeleteTopics cannot only validate, so its rules are applied here.
+/// Returns their names for [`check_permission`].
 pub(super) async fn plan_deletions(
     client: &AdminClient,
     plan: &mut Plan,
     omitted: Vec<Topic>,
-) -> Result<(), AdminError> {
+) -> Result<Vec<String>, AdminError> {
     if omitted.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let names: Vec<String> = omitted.iter().map(|it| it.name.clone()).collect();
     let described = configs::describe(client, ConfigKind::Topic, &names).await?;
@@ -117,9 +118,8 @@ pub(super) async fn plan_deletions(
     }
     if let Some(first) = deleted.first() {
         check_enabled(client, plan, first).await?;
-        check_permission(client, &deleted).await?;
     }
-    Ok(())
+    Ok(deleted)
 }
 
 fn not_deletable(name: &str, error: KafkaError) -> KafkaError {
@@ -190,7 +190,10 @@ async fn check_enabled(client: &AdminClient, plan: &mut Plan, topic: &str) -> Re
     Ok(())
 }
 
-async fn check_permission(client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
+pub(super) async fn check_permission(client: &AdminClient, names: &[String]) -> Result<(), AdminError> {
+    if names.is_empty() {
+        return Ok(());
+    }
     let named = |name: &String| MetadataRequestTopic::default().with_name(Some(text(name).into()));
     let request = MetadataRequest::default()
         .with_topics(Some(names.iter().map(named).collect()))

@@ -9,11 +9,11 @@ use super::scope::Scope;
 use super::{ApplyError, Difference, Plan, Position, export, prune};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::data_loss::LossCheck;
-use crate::admin::items::only;
+use crate::admin::items::{has_code, only};
 use crate::admin::throttles::is_throttle;
-use crate::admin::{AdminClient, AdminError, acls, topics};
+use crate::admin::{AdminClient, AdminError, KafkaError, acls, topics};
 use crate::config::alter::Resource;
-use crate::types::CollectBTree;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Stands for the value of a sensitive setting in all output.
 const HIDDEN: &str = "(secret)";
@@ -60,7 +60,12 @@ pub(super) async fn plan_groups(
 ) -> Result<(), ApplyError> {
     let mut names: Vec<String> = wanted.keys().cloned().collect();
     if prune {
-        let all = configs::names(client, ConfigKind::Group).await?;
+        let all = configs::names(client, ConfigKind::Group).await;
+        if has_code(&all, ErrorCode::ClusterAuthorizationFailed) {
+            let why = "Pruning the section `groups` needs DescribeConfigs on the cluster";
+            return Err(AdminError::Kafka(KafkaError::new(ErrorCode::ClusterAuthorizationFailed, why)).into());
+        }
+        let all = all?;
         names.extend(all.into_iter().filter(|it| !wanted.contains_key(it) && scope.owns_group(it)));
     }
     let described = configs::describe(client, ConfigKind::Group, &names).await?;

@@ -12,7 +12,7 @@ use crate::quorum::{Heard, QuorumInfo, ReplicaInfo};
 use crate::schema::api::describe_quorum_request::TopicData as Asked;
 use crate::schema::api::describe_quorum_response::{Listener, Node, PartitionData, ReplicaState, TopicData};
 use crate::schema::api::{DescribeQuorumRequest, DescribeQuorumResponse};
-use crate::schema::text;
+use crate::schema::{NODE_REPORT_TAG, text};
 use crate::security::acl::{Operation, Resource};
 use crate::types::{CLUSTER_METADATA, ErrorCode, Ms, NodeId};
 
@@ -31,6 +31,11 @@ impl Api for DescribeQuorum {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+        if request.unknown_tagged_fields.contains_key(&NODE_REPORT_TAG)
+            && cx.is_allowed(Operation::ClusterAction, Resource::Cluster)
+        {
+            return super::warnings::settings::controller_response(&cx.broker);
+        }
         if let Err(error) = authorize(cx) {
             return request.error_response(cx.version, &error);
         }

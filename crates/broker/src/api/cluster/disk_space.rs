@@ -1,7 +1,6 @@
 //! Measures the space of the node's directories in the background, because a disk may hang, and forecasts when they will be full.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +8,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::admin::text::{bytes, duration};
+use crate::api::Broker;
 use crate::env::Env;
-use crate::types::Ms;
+use crate::metadata::MetadataImage;
+use crate::types::{Ms, NodeId, Offset};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const HISTORY_INTERVAL: Duration = Duration::from_secs(300);
@@ -38,25 +39,58 @@ struct History {
     samples: VecDeque<(Instant, u64)>,
 }
 
+/// This broker's replicas at one metadata offset.
+#[derive(Clone, Copy, Default)]
+struct Replicas {
+    offset: Offset,
+    assigned: usize,
+    in_sync: usize,
+}
+
+impl Replicas {
+    fn of(image: &MetadataImage, broker: NodeId) -> Replicas {
+        let mut replicas = Replicas { offset: image.offset(), ..Replicas::default() };
+        for partition in image.topics().iter().flat_map(|topic| &topic.partitions) {
+            replicas.assigned += usize::from(partition.replicas.contains(&broker));
+            replicas.in_sync += usize::from(partition.isr.contains(&broker));
+        }
+        replicas
+    }
+
+    /// True if some replica was not in sync at the earlier time, or is new since.
+    fn were_copied_since(self, before: Replicas) -> bool {
+        before.in_sync < before.assigned.max(self.assigned)
+    }
+}
+
 impl DiskSpace {
-    pub fn start(&self, env: &Env, directories: impl IntoIterator<Item = PathBuf>) {
-        for dir in directories {
+    pub fn start(&self, env: &Env, broker: &Broker) {
+        for dir in broker.config.all_directories() {
+            let (metadata, me) = (Arc::clone(&broker.metadata), broker.config.node_id);
             let (disk, tasks, histories) = (Arc::clone(&env.disk), env.tasks.clone(), Arc::clone(&self.0));
             let name = dir.display().to_string();
-            let measure = move || {
-                Some(Space {
+            let measure = move |before: Replicas| {
+                let space = Space {
                     free_bytes: disk.free_space(&dir).ok()?,
                     total_bytes: disk.total_space(&dir).ok()?,
                     used_bytes: disk.used_space(&dir).ok()?,
-                })
+                };
+                let image = metadata.load_full();
+                Some((space, if image.offset() == before.offset { before } else { Replicas::of(&image, me) }))
             };
             env.tasks.spawn("disk space", async move {
-                while let Some(space) = tasks.run_blocking(measure.clone()).await {
-                    match space {
-                        Some(space) => {
-                            histories.lock().entry(name.clone()).or_insert(History::new(space)).record(space)
+                let mut before = Replicas::default();
+                loop {
+                    let measure = measure.clone();
+                    match tasks.run_blocking(move || measure(before)).await {
+                        Some(Some((space, replicas))) => {
+                            let mut histories = histories.lock();
+                            let history = histories.entry(name.clone()).or_insert(History::new(space));
+                            history.record(space, replicas.were_copied_since(before));
+                            before = replicas;
                         }
-                        None => drop(histories.lock().remove(&name)),
+                        Some(None) => drop(histories.lock().remove(&name)),
+                        None => return,
                     }
                     tokio::time::sleep(INTERVAL).await;
                 }
@@ -82,7 +116,13 @@ impl History {
         History { latest, samples: VecDeque::new() }
     }
 
-    fn record(&mut self, space: Space) {
+    fn record(&mut self, space: Space, was_copying: bool) {
+        // Filling a new broker or disk ends by itself, so it must not be extrapolated.
+        if was_copying {
+            for (_, used) in &mut self.samples {
+                *used = (*used + space.used_bytes).saturating_sub(self.latest.used_bytes);
+            }
+        }
         self.latest = space;
         if self.samples.back().is_none_or(|(at, _)| at.elapsed() >= HISTORY_INTERVAL) {
             self.samples.push_back((Instant::now(), space.used_bytes));
@@ -140,7 +180,7 @@ mod tests {
         };
         let (mut history, mut warnings) = (History::new(space(0)), Vec::new());
         for minute in 0..minutes {
-            history.record(space(minute));
+            history.record(space(minute), false);
             assert!(history.samples.len() <= 73);
             warnings.extend(history.warning().map(|it| (minute, it)));
             tokio::time::advance(Duration::from_secs(60)).await;

@@ -92,8 +92,13 @@ fn add_restores(conditions: &mut Conditions, broker: &Broker) {
 
 pub fn has_controller(broker: &Broker) -> bool {
     let has_heartbeats = broker.config.is_controller || broker.replicas.lease().check().is_ok();
-    // A hung disk can cost a broker its lease while the controller is healthy.
-    broker.quorum.status().leader.is_some() && (has_heartbeats || broker.replicas.has_hung_disk())
+    // A hung disk or a decommission can cost a broker its lease while the controller is healthy.
+    broker.quorum.status().leader.is_some()
+        && (has_heartbeats || broker.replicas.has_hung_disk() || is_unregistered(broker))
+}
+
+pub fn is_unregistered(broker: &Broker) -> bool {
+    broker.config.is_broker && broker.image().brokers().get(broker.config.node_id).is_none()
 }
 
 /// Takes at most 4 s.

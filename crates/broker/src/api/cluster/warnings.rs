@@ -5,6 +5,7 @@ pub(super) mod settings;
 
 use futures_util::future::join;
 
+pub use self::settings::overridden as overridden_settings;
 use crate::admin::health::{Code, Conditions, NodeReport, SILENCED_WARNINGS, Silences};
 use crate::api::{Broker, Services};
 use crate::config::Layers;
@@ -13,7 +14,8 @@ use crate::config::Layers;
 pub(super) fn add_own(notices: &mut Conditions, broker: &Broker, services: &Services) {
     let layers = broker.layers.load();
     let disks = services.disk_space.warnings().into_iter().map(|it| (Code::DiskNearlyFull, it));
-    let ignored = settings::ignored(&services.start_warnings, &layers).map(|it| (Code::SettingIgnored, it));
+    let ignored =
+        settings::ignored(&services.start_warnings, &layers).into_iter().map(|it| (Code::SettingIgnored, it));
     add_unless_silenced(notices, &layers, disks.chain(ignored));
 }
 

@@ -83,19 +83,20 @@ async fn read_at(
     Ok(all)
 }
 
-/// The topics whose `min.insync.replicas` is above `local`, which their copies get instead.
-pub(in crate::mirror) async fn with_higher_min_isr(
+/// The topics whose value of `key` at the source `matches`.
+pub(in crate::mirror) async fn with_setting(
     client: &AdminClient,
     names: &[&str],
-    local: i64,
+    key: &str,
+    matches: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, SourceError> {
     let mut found = Vec::new();
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        let request = describe_request(names, &[MIN_ISR_KEY]);
+        let request = describe_request(names, &[key]);
         for result in ask(Box::pin(client.call(Target::Any, 1..=4, &request))).await?.results {
-            let entry = result.configs.iter().find(|it| it.name.as_str() == MIN_ISR_KEY);
-            let value = entry.and_then(|it| it.value.as_deref()?.parse::<i64>().ok());
-            let name = names.iter().find(|it| value > Some(local) && **it == result.resource_name.as_str());
+            let entry = result.configs.iter().find(|it| it.name.as_str() == key);
+            let is_match = entry.and_then(|it| it.value.as_deref()).is_some_and(&matches);
+            let name = names.iter().find(|it| is_match && **it == result.resource_name.as_str());
             found.extend(name.map(|it| (*it).to_owned()));
         }
     }

@@ -407,7 +407,13 @@ impl BrokerConfig {
             || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         let own = self.controller_listeners.iter().chain(&self.advertised_controller_listeners);
         let is_named = |own: &Endpoint| own.host.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(&host));
-        own.filter(|own| port.parse() == Ok(own.port)).any(|own| is_here || is_named(own))
+        // Nodes on 127.0.0.1, 127.0.0.2 and so on can share a port, and must not each form a quorum.
+        let loopback = |host: &str| host.parse().ok().filter(std::net::Ipv4Addr::is_loopback);
+        let is_elsewhere = |own: &Endpoint| {
+            own.host.as_deref().and_then(loopback).zip(loopback(&host)).is_some_and(|(a, b)| a != b)
+        };
+        own.filter(|own| port.parse() == Ok(own.port))
+            .any(|own| (is_here && !is_elsewhere(own)) || is_named(own))
     }
 
     fn check_roles(&self) -> Result<(), ConfigError> {

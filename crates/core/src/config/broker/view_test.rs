@@ -173,6 +173,18 @@ fn a_controller_that_listens_on_every_address_need_not_be_advertised() {
 }
 
 #[test]
+fn a_controller_on_another_loopback_address_is_another_node() {
+    let begins_alone = |bound: &str, servers: &str| {
+        let listeners = format!("PLAINTEXT://localhost:9092,CONTROLLER://{bound}:9093");
+        let quorum = [("controller.quorum.voters", "-"), ("controller.quorum.bootstrap.servers", servers)];
+        config(&[&quorum[..], &[("listeners", &listeners)]].concat()).expect("valid").begins_alone()
+    };
+    assert!(begins_alone("127.0.0.2", "127.0.0.2:9093") && begins_alone("127.0.0.1", "localhost:9093"));
+    assert!(begins_alone("", "127.0.0.2:9093"));
+    assert!(!begins_alone("127.0.0.2", "127.0.0.1:9093,127.0.0.2:9093"));
+}
+
+#[test]
 fn a_controller_does_not_guess_how_brokers_find_each_other() {
     let name = |pairs: &[(&str, &str)]| {
         let alone = [("process.roles", "controller"), ("listeners", "CONTROLLER://localhost:9093")];

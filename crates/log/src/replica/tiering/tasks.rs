@@ -133,10 +133,13 @@ pub(in crate::replica) fn topic_tiering(
 fn start_tiering_tasks(partition: &Arc<Partition>) {
     let Some(remote) = partition.remote() else { return };
     let config = remote.config();
-    let is_leader =
-        || partition.lock_unless_stalled().is_some_and(|state| matches!(*state.role(), Role::Leader(_)));
-    if config.is_enabled && !config.is_copy_disabled && is_leader() {
-        remote.spawn_once(partition, Activity::Copy, super::copy::run);
+    if config.is_enabled && !config.is_copy_disabled {
+        match partition.lock_unless_stalled().map(|state| matches!(*state.role(), Role::Leader(_))) {
+            Some(true) => remote.spawn_once(partition, Activity::Copy, super::copy::run),
+            // A former leader never retries its failed upload. The new leader reports its own.
+            Some(false) => remote.tiering.report(Activity::Copy, Some(&remote.key), Ok(())),
+            None => {}
+        }
     }
     if config.is_enabled || remote.may_have_segments() {
         remote.spawn_once(partition, Activity::Cleanup, super::cleanup::run);

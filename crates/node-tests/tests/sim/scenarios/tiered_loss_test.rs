@@ -622,6 +622,21 @@ fn a_read_of_another_segment_does_not_hide_a_lost_object() {
     });
 }
 
+/// A failure without a retry would otherwise be reported for 6 s.
+#[test]
+fn a_former_leader_stops_reporting_its_failed_upload() {
+    with_tiering(&[], async |rig| {
+        rig.inject(Some(Method::CompleteUpload), "", Effect::Fail);
+        rig.create(&[1, 2], &[EVICT]).await;
+        rig.produce(10).await;
+        rig.until_problem(1, "Failed to copy a segment of t-0").await;
+        rig.elect(2).await;
+        sleep(ms(1000)).await;
+        assert_eq!(rig.replicas(1).tiering_problem(), None);
+        rig.until_problem(2, "Failed to copy a segment of t-0").await;
+    });
+}
+
 /// At this rate an attempt takes 10 s, and a failure without a retry is forgotten after 6 s.
 #[test]
 fn a_failed_upload_is_reported_until_a_slow_retry_succeeds() {

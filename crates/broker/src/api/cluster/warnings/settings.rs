@@ -1,15 +1,18 @@
-//! Finds settings that have no effect, and settings that differ between brokers.
+//! Finds settings that have no effect, and settings that differ between nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
 use crate::admin::health::{NodeReport, ReportQuery};
 use crate::api::Broker;
 use crate::config::layers::text_of;
 use crate::config::{Layers, Props, Source, broker, topic};
+use crate::schema::NODE_REPORT_TAG;
+use crate::schema::api::{DescribeQuorumRequest, DescribeQuorumResponse};
 use crate::telemetry::text::id_list;
 use crate::types::{CollectBTree, NodeId};
 
@@ -41,32 +44,60 @@ const TOPIC_KEYS: [&str; 7] = [
     "retention.bytes",
     "retention.ms",
 ];
+/// Brokers and controllers both act on these.
+const SHARED_KEYS: [&str; 2] = ["delete.topic.enable", "unclean.leader.election.enable"];
+/// Only controllers act on these. A broker's file may state them too, as long as it agrees with the controller's.
+const CONTROLLER_KEYS: [&str; 2] = ["topic.deletion.grace.ms", "topic.deletion.protection.enable"];
 
 /// Each item begins with its key.
-pub(super) fn ignored<'a>(
-    start_warnings: &'a [String],
-    layers: &Layers,
-) -> impl Iterator<Item = String> + use<'a> {
+pub(super) fn ignored(start_warnings: &[String], layers: &Layers) -> Vec<String> {
     let at_start = start_warnings.iter().filter(|it| it.contains(" has no effect")).filter_map(|warning| {
         let text =
             ["Configuration ", "Unknown configuration "].iter().find_map(|it| warning.strip_prefix(it))?;
-        Some(text.trim_end_matches('.').to_owned())
+        let key = text.split(' ').next()?;
+        (!states_default(layers, key) && !CONTROLLER_KEYS.contains(&key))
+            .then(|| text.trim_end_matches('.').to_owned())
     });
-    let overridden = layers.overridden_file_keys().into_iter().map(|(key, source)| {
+    overridden(layers).into_iter().chain(at_start).collect()
+}
+
+/// The settings of the file that a dynamic value or a key in a smaller unit overrides. Each item begins with its key.
+pub fn overridden(layers: &Layers) -> Vec<String> {
+    let dynamic = layers.overridden_file_keys().into_iter().map(|(key, source)| {
         let flag = if source == Source::DynamicBroker { "--broker ID" } else { "--broker-defaults" };
         format!(
             "{key} has no effect: a dynamic setting overrides it, which `ottla configs describe {flag}` shows"
         )
     });
-    overridden.chain(at_start)
+    let by_unit = ["retention.ms", "segment.ms"].into_iter().flat_map(|topic_key| {
+        let mut set = topic::broker_synonyms(topic_key).iter().filter(|it| layers.lookup(it).is_some());
+        let winner = set.next().copied().unwrap_or_default();
+        set.filter(|it| !states_default(layers, it))
+            .map(move |key| format!("{key} has no effect: {winner} overrides it"))
+    });
+    dynamic.chain(by_unit).collect()
 }
 
+/// Kafka's sample files state several defaults, such as `num.io.threads=8`. Those have no effect on Kafka either.
+fn states_default(layers: &Layers, key: &str) -> bool {
+    let stated = broker::property(key).zip(layers.file_value(key));
+    stated.is_some_and(|(property, text)| property.parse(text).is_ok_and(|it| it == property.default_value()))
+}
+
+/// Only the settings that the node's roles use.
 pub(in crate::api) fn checksums(layers: &Layers) -> BTreeMap<String, u32> {
+    let has_role = |role| layers.lookup("process.roles").is_some_and(|(roles, _)| roles.contains(role));
+    let mut keys = SHARED_KEYS.to_vec();
+    keys.extend(
+        CONTROLLER_KEYS.iter().filter(|it| has_role("controller") || layers.file_value(it).is_some()),
+    );
+    keys.extend(BROKER_KEYS.iter().filter(|_| has_role("broker")));
     let mut values: Vec<(&str, String)> =
-        BROKER_KEYS.iter().map(|key| (*key, normalized(layers, key))).collect();
-    for entry in layers.topic_entries(&Props::new()).into_iter().filter(|it| TOPIC_KEYS.contains(&&*it.name))
-    {
-        values.extend(topic::broker_synonyms(&entry.name).first().copied().zip(entry.value));
+        keys.into_iter().map(|key| (key, normalized(layers, key))).collect();
+    for entry in layers.topic_entries(&Props::new()) {
+        if has_role("broker") && TOPIC_KEYS.contains(&&*entry.name) {
+            values.extend(topic::broker_synonyms(&entry.name).first().copied().zip(entry.value));
+        }
     }
     values.into_iter().map(|(key, value)| (key.to_owned(), crc32c::crc32c(value.as_bytes()))).collect_btree()
 }
@@ -90,7 +121,8 @@ fn normalized(layers: &Layers, key: &str) -> String {
     }
 }
 
-/// Compares the brokers that respond. Other findings name those that do not, and an older release sends no checksums.
+/// Compares the brokers that respond, and the active controller. Other findings name those that do not, and an older release sends no
+/// checksums.
 pub(super) async fn differences(broker: &Broker) -> Vec<String> {
     // A node that is only a controller may have no credentials for the brokers.
     if !broker.config.is_broker {
@@ -103,21 +135,42 @@ pub(super) async fn differences(broker: &Broker) -> Vec<String> {
         let response = broker.brokers.call(id, "settings check", 0, request, deadline).await.ok()?;
         Some((id, NodeReport::of(&response)?.settings))
     });
-    let mut brokers: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect_btree();
-    brokers.insert(me, checksums(&broker.layers.load()));
-    compare(&brokers, me)
+    let (brokers, controller) = join(join_all(calls), Box::pin(of_controller(broker, deadline))).await;
+    let mut nodes: BTreeMap<_, _> = brokers.into_iter().flatten().chain(controller).collect_btree();
+    nodes.insert(me, checksums(&broker.layers.load()));
+    compare(&nodes)
 }
 
-fn compare(brokers: &BTreeMap<NodeId, BTreeMap<String, u32>>, me: NodeId) -> Vec<String> {
-    let differences = brokers[&me].keys().filter_map(|key| {
-        let mut by_value = BTreeMap::<u32, Vec<NodeId>>::new();
-        for (id, checksum) in brokers.iter().filter_map(|(id, settings)| Some((*id, *settings.get(key)?))) {
-            by_value.entry(checksum).or_default().push(id);
+/// The id and checksums of the active controller, unless that is also a broker. See [`controller_response`].
+async fn of_controller(broker: &Broker, deadline: Instant) -> Option<(NodeId, BTreeMap<String, u32>)> {
+    broker.quorum.status().leader.filter(|id| broker.image().brokers().get(*id).is_none())?;
+    let mut request = DescribeQuorumRequest::default();
+    request.unknown_tagged_fields.insert(NODE_REPORT_TAG, Bytes::new());
+    let response = broker.controller.call_as_node(0, &request, deadline).await.ok()??;
+    serde_json::from_slice(response.unknown_tagged_fields.get(&NODE_REPORT_TAG)?).ok()
+}
+
+/// A broker can reach the active controller only with requests that are forwarded, so DescribeQuorum carries the checksums.
+pub(in crate::api) fn controller_response(node: &Broker) -> DescribeQuorumResponse {
+    let json = serde_json::to_vec(&(node.config.node_id, checksums(&node.layers.load())));
+    let mut response = DescribeQuorumResponse::default();
+    response.unknown_tagged_fields.insert(NODE_REPORT_TAG, json.unwrap_or_default().into());
+    response
+}
+
+fn compare(nodes: &BTreeMap<NodeId, BTreeMap<String, u32>>) -> Vec<String> {
+    let mut by_key = BTreeMap::<&str, BTreeMap<u32, Vec<NodeId>>>::new();
+    for (id, settings) in nodes {
+        for (key, checksum) in settings {
+            by_key.entry(key).or_default().entry(*checksum).or_default().push(*id);
         }
+    }
+    let differences = by_key.into_iter().filter(|(_, by_value)| by_value.len() > 1).map(|(key, by_value)| {
         let mut groups: Vec<Vec<NodeId>> = by_value.into_values().collect();
         groups.sort();
         let groups: Vec<String> = groups.iter().map(id_list).collect();
-        (groups.len() > 1).then(|| format!("{key} differs between brokers {}", groups.join(" and ")))
+        let units = if key == "log.retention.ms" { " (or .minutes, .hours)" } else { "" };
+        format!("{key}{units} differs between nodes {}", groups.join(" and "))
     });
     differences.collect()
 }
@@ -131,9 +184,13 @@ mod tests {
     }
 
     fn differing(first: &[(&str, &str)], second: &[(&str, &str)]) -> Vec<String> {
-        let [first, second] = [first, second].map(|it| checksums(&Layers::new(props(it))));
-        assert_eq!(first.len(), BROKER_KEYS.len() + TOPIC_KEYS.len());
-        compare(&BTreeMap::from([(1, first.clone()), (2, second), (3, first), (4, BTreeMap::new())]), 2)
+        let layers = |pairs| Layers::new(props(&[&[("process.roles", "broker,controller")], pairs].concat()));
+        let [first, second] = [first, second].map(|it| checksums(&layers(it)));
+        assert_eq!(
+            first.len(),
+            BROKER_KEYS.len() + TOPIC_KEYS.len() + SHARED_KEYS.len() + CONTROLLER_KEYS.len()
+        );
+        compare(&BTreeMap::from([(1, first.clone()), (2, second), (3, first), (4, BTreeMap::new())]))
     }
 
     #[test]
@@ -154,8 +211,39 @@ mod tests {
         assert_eq!(
             differing(&[("log.retention.hours", "1")], &[("super.users", "User:a")]),
             [
-                "log.retention.ms differs between brokers [1,3] and [2]",
-                "super.users differs between brokers [1,3] and [2]"
+                "log.retention.ms (or .minutes, .hours) differs between nodes [1,3] and [2]",
+                "super.users differs between nodes [1,3] and [2]"
+            ]
+        );
+    }
+
+    #[test]
+    fn only_the_settings_of_a_common_role_are_compared() {
+        let unclean = ("unclean.leader.election.enable", "true");
+        let controller = [("process.roles", "controller"), ("num.partitions", "3"), unclean];
+        assert_eq!(
+            differing(&[], &controller),
+            ["unclean.leader.election.enable differs between nodes [1,3] and [2]"]
+        );
+        let protected = [("topic.deletion.protection.enable", "true")];
+        assert_eq!(differing(&protected, &[]).len(), 1);
+        assert_eq!(differing(&protected, &[("process.roles", "broker")]), [""; 0]);
+        assert_eq!(differing(&[], &[("process.roles", "broker"), protected[0]]).len(), 1);
+    }
+
+    #[test]
+    fn a_stated_default_is_no_warning() {
+        let items = |threads, hours| {
+            let file =
+                [("num.io.threads", threads), ("log.retention.hours", hours), ("log.retention.ms", "1")];
+            ignored(&["Configuration num.io.threads has no effect.".to_owned()], &Layers::new(props(&file)))
+        };
+        assert_eq!(items("8", "168"), [""; 0]);
+        assert_eq!(
+            items("16", "24"),
+            [
+                "log.retention.hours has no effect: log.retention.ms overrides it",
+                "num.io.threads has no effect"
             ]
         );
     }
@@ -170,8 +258,7 @@ mod tests {
             ("message.max.bytes", " 100"),
             ("acks.all.durability", "fsync"),
         ]);
-        let items: Vec<String> =
-            ignored(&[], &Layers::new(file).with_stated(&stated).with_cluster(dynamic)).collect();
+        let items = ignored(&[], &Layers::new(file).with_stated(&stated).with_cluster(dynamic));
         assert!(items.len() == 1 && items[0].starts_with("min.insync.replicas has no effect"), "{items:?}");
     }
 }
