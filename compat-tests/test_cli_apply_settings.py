@@ -122,15 +122,15 @@ def test_drift_has_its_own_exit_status(node, admin):  # noqa: F811
 def test_a_drift_check_needs_no_permission_to_write(node, admin):  # noqa: F811
     apply(admin, {"users": [{"name": "auditor", "password": "x"}]})
     acls = [{"principal": "User:auditor", "operations": ["Describe", "DescribeConfigs"], **it} for it in ({"topic": "*"}, {"cluster": True})]
-    settle(admin, {"acls": acls, "topics": [{"name": "audited"}]})
+    topic = {"name": "audited", "config": {"deletion.protection.enable": "false"}}
+    settle(admin, {"acls": acls, "topics": [topic]})
     auditor = login(node, "auditor", "x")
-    assert drift(auditor, {"topics": [{"name": "audited"}]}) == 0
-    changed = [
-        {"topics": [{"name": "audited", "config": {"retention.ms": "30d"}}]}, {"topics": [{"name": "audited", "partitions": 99}]},
-        {"topics": [{"name": "missing"}]}, {"scope": {"topics": "audited"}, "topics": []},
-        {"scope": {"users": "other"}, "acls": [acls[0] | {"principal": "User:other"}]},
+    assert drift(auditor, {"topics": [topic]}) == 0
+    changes = [
+        {"topics": [topic | {"config": {"retention.ms": "31d"}}]}, {"topics": [topic | {"partitions": 99}]},
+        {"topics": [topic, {"name": "audited-2"}]}, {"topics": []}, {"acls": [acls[0] | {"principal": "User:other"}]},
     ]
-    for document in changed:
+    for document in [it | {"scope": {"topics": "audited*", "users": "other"}} for it in changes]:
         assert drift(auditor, document, "--prune") == 3, document
         assert "AUTHORIZATION_FAILED" in apply(auditor, document, "--prune", "--dry-run", status=None).stderr, document
 
