@@ -392,7 +392,7 @@ def test_rejections_omit_what_the_user_may_not_describe(secured, admin, alice):
     assert producer.flush(60) == 0
     with pytest.raises(KafkaException):
         producer_at(secured, **{"transactional.id": "hidden-transactional-id", "transaction.timeout.ms": 24 * HOUR}).init_transactions(60)
-    alice.run("groups", "delete", "hidden-group", "--yes", status=1)
+    alice.run("groups", "delete", "hidden-group", "--yes", "-Xclient.id=application", status=1)
     assert "hidden-client" in admin.findings("topic", "hidden-topic")["REQUESTS_REJECTED"]
     for kind in ("topic", "group", "transactional-id"):
         resource = f"hidden-{kind}"

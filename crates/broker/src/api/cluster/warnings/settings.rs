@@ -184,7 +184,8 @@ mod tests {
     }
 
     fn differing(first: &[(&str, &str)], second: &[(&str, &str)]) -> Vec<String> {
-        let layers = |pairs| Layers::new(props(&[&[("process.roles", "broker,controller")], pairs].concat()));
+        let roles = [("process.roles", "broker,controller")];
+        let layers = |pairs: &[(&str, &str)]| Layers::new(props(&[&roles[..], pairs].concat()));
         let [first, second] = [first, second].map(|it| checksums(&layers(it)));
         assert_eq!(
             first.len(),
