@@ -239,7 +239,7 @@ def test_unreachable_advertised_address(new_broker):
 def test_balance_drain_reassign_and_health(new_cluster, tmp_path):
     # Groups must still work after the third broker has been removed.
     properties = {"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 300, "offsets.topic.replication.factor": 2}
-    cluster = new_cluster("cli", controllers=1, properties=properties)
+    cluster = new_cluster("cli", controllers=1, properties=properties | {"health.silenced.warnings": "TOPICS_AT_RISK:t"})
     admin, node = admin_at(cluster.bootstrap), cluster.node(1)
     create_topics(cluster, "t", assignment=[[1, 2]] * 6, config={"leader.replication.throttled.replicas": "5:1"})
     cli(node, "produce", "t", "-K", ":", stdin=lines(f"{n}:{n}" for n in range(600)))

@@ -42,7 +42,7 @@ def test_corruption_and_a_stray_log_on_another_broker_are_named(ends):
     first, second = start(cluster)
     cli = Cli("-b", first.bootstrap)
     create_topics(cluster, "orders", assignment=[[2]])
-    assert until_diagnosed(first, without=["BROKERS_DOWN", "NO_ACTIVE_CONTROLLER"]) == set()
+    assert until_diagnosed(first, "TOPICS_AT_RISK", without=["BROKERS_DOWN", "NO_ACTIVE_CONTROLLER"]) == {"TOPICS_AT_RISK"}
     for _ in range(3):
         cli.run("produce", "orders", stdin="x" * 200 + "\n")
     second.stop()
@@ -62,7 +62,8 @@ def test_corruption_and_a_stray_log_on_another_broker_are_named(ends):
 
 
 def test_balancing_is_advised_and_its_pause_is_named_without_changing_the_status(ends):
-    cluster = ends(Cluster("diagnosis-balance", nodes=2, controllers=1, properties={"cluster.balance.interval.ms": 200}))
+    properties = {"cluster.balance.interval.ms": 200, "health.silenced.warnings": "TOPICS_AT_RISK:orders"}
+    cluster = ends(Cluster("diagnosis-balance", nodes=2, controllers=1, properties=properties))
     first, second = start(cluster)
     cli = Cli("-b", second.bootstrap)
     create_topics(cluster, "orders", assignment=[[1]] * 4)

@@ -77,7 +77,8 @@ def test_risks_are_warnings_in_every_view_until_they_are_resolved_or_silenced(en
     assert found["TOPICS_AT_RISK"].splitlines() == ["__consumer_offsets has one replica", "strict needs all 3 replicas for min.insync.replicas"]
     assert found["RACKS_INCOMPLETE"] == "no broker.rack on brokers [2,3]"
     assert found["SETTINGS_DIFFER"] == "log.retention.ms (or .minutes, .hours) differs between nodes [1,2] and [3]"
-    assert re.fullmatch(r"broker 1: num.partitoins has no effect. Did you mean num.partitions\?\nbroker 2: num.io.threads has no effect: .*", found["SETTING_IGNORED"])
+    ignored = r"broker 1: num.partitoins has no effect. Did you mean num.partitions\?\nbroker 2: num.io.threads has no effect: .*"
+    assert re.fullmatch(ignored, found["SETTING_IGNORED"])
 
     assert "cannot be silenced" in silence(cli, "OFFLINE_PARTITIONS", status=1).stderr
     assert "not the code" in silence(cli, "RACKS", status=1).stderr
@@ -189,7 +190,8 @@ def test_every_problem_and_warning_fires_one_alert(tmp_path: Path) -> None:
         cases.append({
             "name": code, "interval": "1m",
             "input_series": [{"series": f'{it}job="ottla",instance="a"}}', "values": "2x60"} for it in series],
-            "promql_expr_test": [{"expr": 'count(ALERTS{alertstate="firing"}) or vector(0)', "eval_time": "1h", "exp_samples": [{"labels": "{}", "value": count}]}],
+            "promql_expr_test": [{"expr": 'count(ALERTS{alertstate="firing"}) or vector(0)', "eval_time": "1h",
+                                  "exp_samples": [{"labels": "{}", "value": count}]}],
         })
     assert len(cases) > 50
     (tmp_path / "cases.yml").write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": "15m", "tests": cases}))
