@@ -127,7 +127,7 @@ class Team:
         self.backup = None
 
     def points(self) -> list[dict[str, str]]:
-        done = self.operator.attempt(Section("guides/backup", "Back up").line("backup list") + " --json", user="backup")
+        done = self.operator.attempt(Section("guides/backup", "Back up").line("backup list") + " --limit 0 --json", user="backup")
         return json.loads(done.stdout).get("points", [])
 
     def until_backed_up(self, points: int = 1) -> None:
