@@ -3,7 +3,7 @@ import shutil
 import time
 
 import pytest
-from confluent_kafka import ElectionType, TopicPartition
+from confluent_kafka import ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from rig import faults, stalls
@@ -162,6 +162,26 @@ def one_disk_fails(whole, name):
     whole.until_in_sync(topic)
     check(whole, topic, load.end())
     return seconds
+
+
+def test_a_followers_failed_disk_does_not_stall_an_idle_partition(whole, name):
+    follower = whole.node(2)
+    create_topics(whole, name, assignment=[[1, 2, 3]] * 8)
+    whole.until_in_sync(name)
+    fill(whole, name, [b"before"] * 8, partitions=8)
+    busy, *idle = sorted(int(log.name.rsplit("-", 1)[1]) for log in follower.disks[1].path.rglob(f"{name}-[0-7]"))
+    follower.disks[1].shut_down()
+    fill(whole, name, [b"fails on the follower"], partition=busy)
+    until("the follower leaves the ISR", lambda: 2 not in whole.metadata(name).topics[name].partitions[idle[0]].isrs)
+    # A leader that waits for the follower does so for replica.lag.time.max.ms, which is 30 s.
+    producer, errors = Producer({"bootstrap.servers": whole.bootstrap, "acks": "all", "message.timeout.ms": 15_000}), []
+    for partition in idle:
+        producer.produce(name, b"after", partition=partition, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0 and errors == [None] * len(idle)
+    follower.kill()
+    follower.disks[1].come_back()
+    follower.start()
+    whole.until_in_sync(name)
 
 
 def stays_without_leader(cluster, topic):

@@ -100,6 +100,9 @@ pub struct Follower {
     is_unreachable: bool,
     /// Set while it is outside the ISR and its disk is far slower than this one.
     has_slow_disk: bool,
+    /// Set while it is outside the ISR and its log directory is offline. Its fetch session still names the idle partitions of that
+    /// directory, so it looks caught up until the next append, which it never fetches.
+    has_offline_dir: bool,
 }
 
 impl Follower {
@@ -119,6 +122,7 @@ impl Follower {
             sync_goal: (UNKNOWN, NEVER),
             is_unreachable: false,
             has_slow_disk: false,
+            has_offline_dir: false,
         }
     }
 
@@ -616,6 +620,19 @@ impl Leader {
         }
     }
 
+    /// Keeps follower `node` out of the ISR while the log directory of its replica is offline. The controller would reject it.
+    pub(in crate::replica) fn check_directory(
+        &mut self,
+        node: NodeId,
+        registration: &Registration,
+        brokers: &Brokers,
+    ) {
+        let known = brokers.get(node).zip(registration.directory_of(node));
+        if let Some(follower) = self.followers.iter_mut().find(|it| it.node == node) {
+            follower.has_offline_dir = known.is_some_and(|(broker, dir)| !broker.has_online_dir(dir));
+        }
+    }
+
     /// The request that changes no ISR. It reports that this leader has recovered, which any other pending change does too, or else
     /// confirms a reassignment.
     pub(in crate::replica) fn propose_unchanged(&mut self, own_epoch: BrokerEpoch) -> Option<Proposal> {
@@ -775,13 +792,14 @@ impl Leader {
     }
 }
 
-/// Whether a replica may join the ISR: registered, not fenced (KIP-841), not shutting down, reachable, without a slow disk, and in the
-/// life in which it fetched (KIP-903).
+/// Whether a replica may join the ISR: registered, not fenced (KIP-841), not shutting down, reachable, without a slow or offline disk,
+/// and in the life in which it fetched (KIP-903).
 fn may_join(follower: &Follower, brokers: &Brokers) -> bool {
     brokers.get(follower.node).is_some_and(|broker| {
         broker.is_active()
             && !follower.is_unreachable
             && !follower.has_slow_disk
+            && !follower.has_offline_dir
             && (follower.broker_epoch == -1 || follower.broker_epoch == broker.epoch)
     })
 }

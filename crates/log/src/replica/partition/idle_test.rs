@@ -3,9 +3,9 @@
 use super::*;
 use crate::config::topic::Durability;
 use crate::replica::partition::{FollowerRead, Rack, Read};
-use crate::replica::test_cluster::{Cluster, DEADLINE, consumer_read};
+use crate::replica::test_cluster::{Cluster, DEADLINE, LAG_MS, TOPIC, consumer_read};
 use crate::replica::{FetchWaiter, ProduceWaitSlot};
-use crate::schema::metadata::RegisterBrokerRecord;
+use crate::schema::metadata::{BrokerRegistrationChangeRecord, PartitionChangeRecord, RegisterBrokerRecord};
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_skips_a_partition_that_awaits_the_high_watermark_and_wakes_at_the_next_append() {
@@ -27,6 +27,27 @@ async fn a_follower_skips_a_partition_that_awaits_the_high_watermark_and_wakes_a
     assert_eq!(news.take().len(), 1);
     append();
     tokio::time::timeout(DEADLINE, woken).await.expect("the append wakes the fetch");
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_an_offline_directory_does_not_hold_the_high_watermark() {
+    let cluster = Cluster::with_partition(Durability::Replicated, 2);
+    cluster.produce_each(1, 0..1).await;
+    cluster.until_equal().await;
+    // Broker 3 keeps fetching the idle partition, as it does until an append fails.
+    cluster.state.lock().uninformed = vec![3];
+    let broker_epoch = cluster.state.lock().image.brokers().get(3).unwrap().epoch;
+    let log_dirs = vec![uuid::Uuid::from_u128(2000)];
+    let offline =
+        BrokerRegistrationChangeRecord { broker_id: 3, broker_epoch, log_dirs, ..Default::default() };
+    let shrink = PartitionChangeRecord { topic_id: TOPIC.0, isr: Some(vec![1, 2]), ..Default::default() };
+    cluster.publish(&[offline.into(), shrink.into()]);
+    let lag_limit = std::time::Duration::from_millis(LAG_MS as u64);
+    tokio::time::sleep(lag_limit).await;
+    assert_eq!(cluster.isr(), [1, 2]);
+    cluster.state.lock().cut_off = vec![3];
+    assert_eq!(tokio::time::timeout(lag_limit / 2, cluster.produce(1, "value")).await, Ok(Ok(1)));
     cluster.stop().await;
 }
 

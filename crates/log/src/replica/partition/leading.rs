@@ -240,6 +240,7 @@ impl Partition {
         {
             let is_slow = self.shared.sync_latencies.keeps_out(node, registration);
             leader.set_slow_disk(node, is_slow, &rules);
+            leader.check_directory(node, registration, &self.shared.brokers.load());
         }
         self.advance(state, &rules);
         // The previous leader does not ask a new ISR member for confirmation, so none may join while that leader may still serve.
