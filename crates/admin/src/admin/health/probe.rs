@@ -17,11 +17,11 @@ use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::env::Env;
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::{InitProducerIdRequest, ProduceRequest};
+use crate::schema::mirror::probe_topic;
 use crate::schema::text;
 use crate::types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use crate::wire::records::BatchBuilder;
 
-const TOPIC_PREFIX: &str = "ottla-probe-";
 const REPLICAS_MAX: usize = 3;
 /// The time limit of a step with its retries.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -34,7 +34,7 @@ pub async fn probe(
     diagnosis: &mut Diagnosis,
     interrupted: impl Future<Output = ()>,
 ) -> Result<usize, AdminError> {
-    let topic = format!("{TOPIC_PREFIX}{:016x}", env.seeds.rng().below(u64::MAX));
+    let topic = probe_topic(env.seeds.rng().below(u64::MAX));
     let brokers = match prepare(client, &topic).await {
         Ok(brokers) => brokers,
         Err(failure) => {

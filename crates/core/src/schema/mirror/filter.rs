@@ -14,6 +14,7 @@ const DIGIT_CLASSES_PER_CLASS: usize = 10;
 
 /// A pattern selects a topic with this prefix only if it starts with it.
 const RESERVED_PREFIX: &str = "__";
+const PROBE_PREFIX: &str = "ottla-probe-";
 
 /// A compiled [`NameFilter`].
 #[derive(Clone, Debug)]
@@ -28,16 +29,24 @@ pub struct NameMatcher {
     excluded_prefixes: Vec<String>,
 }
 
-/// True for the topics that hold a cluster's own state. No mirror copies them.
+/// The name of the topic that a health probe creates, and deletes moments later.
+#[doc(hidden)]
+pub fn probe_topic(id: u64) -> String {
+    format!("{PROBE_PREFIX}{id:016x}")
+}
+
+/// True for the topics that hold a cluster's own state, and those of health probes. No mirror or backup copies them.
 pub fn is_internal_topic(name: &str) -> bool {
-    matches!(
-        name,
-        "__cluster_metadata"
-            | "__consumer_offsets"
-            | "__remote_log_metadata"
-            | "__share_group_state"
-            | "__transaction_state"
-    )
+    let probe_id = name.strip_prefix(PROBE_PREFIX).and_then(|id| u64::from_str_radix(id, 16).ok());
+    probe_id.is_some_and(|id| probe_topic(id) == name)
+        || matches!(
+            name,
+            "__cluster_metadata"
+                | "__consumer_offsets"
+                | "__remote_log_metadata"
+                | "__share_group_state"
+                | "__transaction_state"
+        )
 }
 
 impl MirrorOptions {
@@ -98,8 +107,8 @@ impl NameMatcher {
     /// True if a mirror with this topic filter copies the topic.
     pub fn selects_topic(&self, name: &str) -> bool {
         self.matches(name)
-            && (!name.starts_with(RESERVED_PREFIX)
-                || self.reserved.is_match(name) && !is_internal_topic(name))
+            && !is_internal_topic(name)
+            && (!name.starts_with(RESERVED_PREFIX) || self.reserved.is_match(name))
     }
 
     /// True only if every name that starts with `prefix` matches. It is false where the syntax of the patterns does not show that.
@@ -232,6 +241,12 @@ mod tests {
         {
             assert!(!matcher(include, exclude).selects_topic("__connect-offsets"), "{include}");
         }
+    }
+
+    #[test]
+    fn the_topic_of_a_health_probe_is_never_selected() {
+        let names = [&probe_topic(7), "ottla-probe-7", "ottla-probe-results"];
+        assert_eq!(names.map(|it| matcher("", "").selects_topic(it)), [false, true, true]);
     }
 
     #[test]

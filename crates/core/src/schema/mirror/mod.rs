@@ -10,7 +10,7 @@ mod state;
 mod status;
 
 pub use commands::*;
-pub use filter::{NameMatcher, is_internal_topic};
+pub use filter::{NameMatcher, is_internal_topic, probe_topic};
 pub use gaps::*;
 pub use settings::*;
 pub use state::*;
