@@ -1403,6 +1403,26 @@ fn who_has_lost_its_vote_does_not_succeed_a_leader_that_dies() {
 }
 
 #[test]
+fn a_removed_controller_is_an_observer_only_while_it_responds() {
+    simulate(120..121, async |rng| {
+        let mut cluster = Cluster::started(3, rng).await;
+        let leader = cluster.leader().await;
+        cluster.wait_until_named().await;
+        let removed = leader % 3 + 1;
+        let broker = RegisterBrokerRecord { broker_id: removed, broker_epoch: 1, ..Default::default() };
+        cluster.quorum(leader).propose_now(&[broker.into()]).await.unwrap();
+        let (directory, soon) = (cluster.machines[&removed].directory, Instant::now() + PATIENCE);
+        cluster.quorum(leader).remove_voter(removed, directory, soon).await.unwrap();
+        let longer = crate::quorum::serve_fetch::OBSERVER_FORGOTTEN + PATIENCE;
+        tokio::time::sleep(longer).await;
+        assert_eq!(cluster.quorum(leader).describe().observers.len(), 1);
+        cluster.stop(removed).await;
+        tokio::time::sleep(longer).await;
+        assert_eq!(cluster.quorum(leader).describe().observers, []);
+    });
+}
+
+#[test]
 fn entries_are_kept_behind_a_snapshot_where_only_the_log_names_the_voters() {
     simulate(114..115, async |rng| {
         let mut cluster = Cluster::new(1, rng);

@@ -3,6 +3,7 @@
 use openraft::async_runtime::watch::WatchReceiver as _;
 use uuid::Uuid;
 
+use super::serve_fetch::OBSERVER_FORGOTTEN;
 use super::types::RaftId;
 use super::{Part, Quorum, VoterPart};
 use crate::types::{LeaderEpoch, Ms, NodeId, Offset};
@@ -103,10 +104,12 @@ impl VoterPart {
             };
             if voter_ids.contains(&id) { voters.push(replica) } else { observers.push(replica) }
         }
-        // A removed controller that restarts as a broker is still a learner, but only its fetches are current.
+        // A removed controller stays a learner after it has stopped, or restarted as a broker. Then only its fetches are current.
         let fetching = self.seen_observers();
+        let forgotten_before = self.links.clock.now() - OBSERVER_FORGOTTEN.as_millis() as Ms;
         observers.retain(|it: &ReplicaInfo| {
-            !fetching.iter().any(|seen| (seen.id, seen.directory) == (it.id, it.directory))
+            it.heard.last_fetch > forgotten_before
+                && !fetching.iter().any(|seen| (seen.id, seen.directory) == (it.id, it.directory))
         });
         observers.extend(fetching);
         QuorumInfo {

@@ -40,7 +40,7 @@ const PIECE_BYTES_MAX: i32 = 1 << 20;
 /// How long a fetch may wait, whatever it says.
 const WAIT_MS_MAX: i32 = 30_000;
 /// An observer that was not heard of for so long is forgotten, as in Kafka.
-const OBSERVER_FORGOTTEN: Duration = Duration::from_secs(300);
+pub(super) const OBSERVER_FORGOTTEN: Duration = Duration::from_secs(300);
 /// Most observers that are remembered.
 const OBSERVERS_MAX: usize = 10_000;
 /// Tag of ours in a piece of a snapshot: the rank of its last entry in the log, so that logs that begin behind it count
