@@ -89,6 +89,8 @@ def test_create_warns_of_the_settings_that_it_does_not_copy(new_broker, tmp_path
     source = new_broker("tiered-source", {"remote.log.storage.system.enable": "true", "remote.storage.url": f"file://{tmp_path}"})
     cli(source, "topics create tiered -c remote.storage.enable=true")
     cli(source, "topics create strict -c min.insync.replicas=2")
+    cli(source, "topics create checked -c confluent.value.schema.validation=true")
     warnings = cli(new_broker("untiered-target"), f"mirror create move --source {source.bootstrap} --dry-run").stderr
     assert re.search(r"(?m)remote.storage.enable is not copied.*: tiered$", warnings), warnings
     assert re.search(r"(?m)min.insync.replicas is not copied.*: strict$", warnings), warnings
+    assert re.search(r"(?m)schema.validation is not copied.*: checked$", warnings), warnings

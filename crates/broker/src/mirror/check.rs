@@ -11,7 +11,7 @@ use super::sync::acls;
 use super::sync::settings::{MIN_ISR_KEY, with_setting};
 use super::sync::source_reads::{Listing, ask, list_named, named_topics};
 use crate::admin::{AdminClient, Target, mirrors};
-use crate::config::Props;
+use crate::config::{Props, schema_validation};
 use crate::metadata::MetadataImage;
 use crate::schema::api::{
     DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
@@ -163,7 +163,7 @@ impl Checker<'_> {
         ));
     }
 
-    /// These settings are not copied, because they depend on the replicas and the remote storage of this cluster.
+    /// These settings are not copied, because they depend on the replicas, the remote storage and the schema registry of this cluster.
     async fn uncopied_settings(&mut self, context: &MirrorContext, listing: &Listing) {
         let defaults = context.cluster.layers.load().topic_entries(&Props::new());
         let local =
@@ -172,13 +172,14 @@ impl Checker<'_> {
         let new: Vec<&str> =
             listing.topics.keys().map(String::as_str).filter(|it| image.topics().get(it).is_none()).collect();
         let is_higher = |value: &str| value.parse::<i64>().is_ok_and(|it| it > local);
-        let (higher, tiered) = (
-            with_setting(self.client, &new, MIN_ISR_KEY, is_higher).await,
-            with_setting(self.client, &new, TIERED_KEY, |it| it.eq_ignore_ascii_case("true")).await,
-        );
+        let is_on = |value: &str| value.eq_ignore_ascii_case("true");
+        let higher = with_setting(self.client, &new, &[MIN_ISR_KEY], is_higher).await;
+        let tiered = with_setting(self.client, &new, &[TIERED_KEY], is_on).await;
+        let validated = with_setting(self.client, &new, &schema_validation::SWITCHES, is_on).await;
         for (key, found, effect) in [
             (MIN_ISR_KEY, higher, &*format!("is higher at the source than this cluster's {local}")),
             (TIERED_KEY, tiered, "without it the source's remote records fill the local disks"),
+            ("confluent.*.schema.validation", validated, "without it a promoted topic accepts any record"),
         ] {
             self.result.warnings.extend(match found {
                 Ok(names) => finding(

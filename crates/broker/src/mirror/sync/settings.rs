@@ -83,19 +83,19 @@ async fn read_at(
     Ok(all)
 }
 
-/// The topics whose value of `key` at the source `matches`.
+/// The topics whose value of one of `keys` at the source `matches`.
 pub(in crate::mirror) async fn with_setting(
     client: &AdminClient,
     names: &[&str],
-    key: &str,
+    keys: &[&str],
     matches: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, SourceError> {
     let mut found = Vec::new();
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        let request = describe_request(names, &[key]);
+        let request = describe_request(names, keys);
         for result in ask(Box::pin(client.call(Target::Any, 1..=4, &request))).await?.results {
-            let entry = result.configs.iter().find(|it| it.name.as_str() == key);
-            let is_match = entry.and_then(|it| it.value.as_deref()).is_some_and(&matches);
+            let entries = result.configs.iter().filter(|it| keys.contains(&it.name.as_str()));
+            let is_match = entries.filter_map(|it| it.value.as_deref()).any(&matches);
             let name = names.iter().find(|it| is_match && **it == result.resource_name.as_str());
             found.extend(name.map(|it| (*it).to_owned()));
         }
