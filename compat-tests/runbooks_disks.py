@@ -77,6 +77,7 @@ def test_disk_full(book: Runbook) -> None:
     book.until_diagnosed("DISK_FULL", "UNDER_REPLICATED")
     assert str(broker.data) in book.run("log-dirs")
     assert "retention" in book.run("explain topic", status=None)
+    assert TOPIC not in book.run("topics list --deleted")
     book.ottla("reassign start moving --partition 0 --replicas 2 --yes")
     assert "moving" in book.ottla("reassign list")
     book.run("reassign cancel", append="--yes")

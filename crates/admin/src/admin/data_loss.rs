@@ -15,6 +15,7 @@ use crate::types::{CollectBTree, ErrorCode};
 /// A broker that is down must not hold up a change that frees disk space.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLICY: &str = "cleanup.policy";
+const UNKNOWN_DEFAULT: &str = "The brokers' default applies instead, and may keep less. Reading it needs DescribeConfigs on the cluster.";
 
 /// The values that a setting has on the brokers, which may differ. `None` is a value that is unknown.
 pub type BrokerValues = BTreeSet<Option<String>>;
@@ -131,7 +132,9 @@ fn topic_losses(entries: &[ConfigEntry], brokers: &[Vec<ConfigEntry>], changes: 
         } else {
             inherited(key, brokers)
         };
-        losses.extend(on_any_broker(key, &old, &new, policy).map(|loss| (change.key.clone(), loss)));
+        let loss = on_any_broker(key, &old, &new, policy);
+        let loss = loss.map(|loss| if new.iter().all(Option::is_none) { UNKNOWN_DEFAULT } else { loss });
+        losses.extend(loss.map(|loss| (change.key.clone(), loss)));
     }
     losses
 }
@@ -258,6 +261,12 @@ mod tests {
         for (new, count) in [("7200000", 0), ("7199999", 1)] {
             assert_eq!(broker_losses(&brokers, &[change("log.retention.ms", Some(new))]).len(), count);
         }
+    }
+
+    #[test]
+    fn an_unreadable_default_is_named_as_the_reason() {
+        let losses = topic_losses(&[entry("retention.ms", "9", true)], &[], &[change("retention.ms", None)]);
+        assert_eq!(losses["retention.ms"], UNKNOWN_DEFAULT);
     }
 
     #[test]

@@ -34,9 +34,7 @@ impl KafkaError {
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::NotController
             | ErrorCode::RequestTimedOut => "Check the cluster with `ottla cluster health`",
-            code if code.name().ends_with("AUTHORIZATION_FAILED") => {
-                "An administrator can grant the permission with `ottla acls add`"
-            }
+            code if code.is_denial() => "An administrator can grant the permission with `ottla acls add`",
             _ => return None,
         })
     }
@@ -90,7 +88,7 @@ impl AdminError {
 
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
-        matches!(self, AdminError::Kafka(error) if error.code.name().ends_with("AUTHORIZATION_FAILED"))
+        matches!(self, AdminError::Kafka(error) if error.code.is_denial())
     }
 }
 

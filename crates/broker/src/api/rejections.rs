@@ -52,7 +52,7 @@ impl RequestContext {
         detail: &dyn Fn() -> String,
     ) {
         // `record_denial` has recorded a denial under the resource that was denied.
-        if is_routine(error) || error.name().ends_with("AUTHORIZATION_FAILED") {
+        if is_routine(error) || error.is_denial() {
             return;
         }
         if error == ErrorCode::OffsetOutOfRange && self.copier_id().is_some() {

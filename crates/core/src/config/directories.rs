@@ -249,8 +249,11 @@ impl Ensemble {
             let path = dir.join(META_PROPERTIES);
             match expected {
                 Some(id) if id != meta.cluster_id => {
-                    let why =
-                        format!("Invalid cluster.id: expected {id}, but read {}", one_line(&meta.cluster_id));
+                    let why = format!(
+                        "Invalid cluster.id: expected {id}, but read {}. This directory holds another cluster's data. Correct \
+                         the cluster ID or the path, or give the node an empty directory",
+                        one_line(&meta.cluster_id)
+                    );
                     return Err(DirectoryError::Foreign { path, why });
                 }
                 Some(_) => {}

@@ -197,6 +197,12 @@ impl ErrorCode {
     pub fn is_err(self) -> bool {
         self != ErrorCode::None
     }
+
+    /// True if the authorizer denied the request.
+    #[doc(hidden)]
+    pub fn is_denial(self) -> bool {
+        self.name().ends_with("AUTHORIZATION_FAILED")
+    }
 }
 
 impl std::fmt::Display for ErrorCode {

@@ -98,7 +98,7 @@ pub(super) async fn require_describe_cluster(
             ) =>
         {
             let why = "CLUSTER_AUTHORIZATION_FAILED: this route needs Describe on the cluster. Add an ACL for the principal. \
-                       Clients can authenticate only if http.security.protocol is set\n";
+                       This route checks a password or a token only if http.security.protocol is SASL_SSL or SASL_PLAINTEXT\n";
             (StatusCode::FORBIDDEN, why).into_response()
         }
         Ok(_) => next.run(request).await,

@@ -102,7 +102,14 @@ pub(super) fn pair<'a>(
 /// The mirrors and topics of `other` whose source is the cluster of `client`.
 pub async fn failback_candidates(client: &AdminClient, other: &AdminClient) -> Result<Overview, AdminError> {
     let id = cluster::describe(client, EndpointType::Broker).await?.id;
-    let mut theirs = describe(other, &MirrorQuery::default()).await?;
+    let mut theirs = describe(other, &MirrorQuery::default()).await.map_err(|error| match error {
+        AdminError::Kafka(error) if error.code.is_denial() => KafkaError::new(
+            error.code,
+            "The user of --source-config lacks Describe on the cluster of --source",
+        )
+        .into(),
+        error => error,
+    })?;
     for mirror in &mut theirs.mirrors {
         theirs.detached_topics.append(&mut mirror.topics);
     }

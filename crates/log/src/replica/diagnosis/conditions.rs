@@ -16,7 +16,7 @@ use crate::replica::manager::{ReplicaManager, Slot};
 use crate::replica::partition::{Partition, Role, State};
 use crate::replica::tiering::TieringReport;
 use crate::storage::dir::LogDir;
-use crate::types::{Ms, Offset, ProducerId, TopicPartition};
+use crate::types::{Ms, Offset, ProducerId, TopicPartition, uuid_to_base64};
 
 const HUNG_AFTER: Duration = Duration::from_millis(2500);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -275,7 +275,7 @@ impl<'a> ConditionCheck<'a> {
         }
         Some(match self.replicas.logs.copy_left(name) {
             Some(copy) => (Code::ReplicaMoveInterrupted, format!("{name}: the copy is {}", copy.display())),
-            None => (Code::LogDirectoryMissing, format!("{name}: directory id {dir}")),
+            None => (Code::LogDirectoryMissing, format!("{name}: directory.id {}", uuid_to_base64(dir))),
         })
     }
 }

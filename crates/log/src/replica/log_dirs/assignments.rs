@@ -176,7 +176,7 @@ impl<'a> DirAssigner<'a> {
             None => self.replicas.shared.assignments.forget(key),
         }
         if dir != known && !registered.may_lead && registration.leader == NO_LEADER {
-            let name = name();
+            let (name, known) = (name(), uuid_to_base64(known));
             tracing::error!(
                 "Partition {name} has no leader: its log directory {known} is missing on this broker. Restore the directory, or run an unclean leader election, which may lose records"
             );

@@ -31,7 +31,10 @@ pub(super) fn of(reason: HoldReason, topic: &str, largest: &HeldPartition<'_>) -
             "RETENTION_DUE",
             Info,
             "Segments are past their retention, and the next check deletes them.",
-            &["retention.ms", "retention.bytes", "file.delete.delay.ms"],
+            match largest.leader.settings.get("remote.storage.enable") {
+                Some("true") => &["retention.ms", "retention.bytes", "local.retention.ms", "local.retention.bytes"],
+                _ => &["retention.ms", "retention.bytes", "file.delete.delay.ms"],
+            },
             "Wait for the broker's log.retention.check.interval.ms (for a tiered topic, remote.log.manager.task.interval.ms), and \
              then for file.delete.delay.ms."
                 .to_owned(),

@@ -85,7 +85,7 @@ impl Failure {
         };
         let name = error.code.name();
         // The probe's assignment is invalid if it includes a broker whose cordon the user may not see.
-        let is_skipped = name.ends_with("AUTHORIZATION_FAILED")
+        let is_skipped = error.code.is_denial()
             || error.code == ErrorCode::InvalidReplicaAssignment
             || error.code == ErrorCode::ThrottlingQuotaExceeded
             || matches!(error.code, ErrorCode::UnsupportedVersion | ErrorCode::TopicDeletionDisabled);

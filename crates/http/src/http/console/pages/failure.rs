@@ -81,7 +81,7 @@ impl Failure {
 
     pub(super) fn status(&self) -> StatusCode {
         match self.code() {
-            Some(code) if code.name().ends_with("AUTHORIZATION_FAILED") => StatusCode::FORBIDDEN,
+            Some(code) if code.is_denial() => StatusCode::FORBIDDEN,
             Some(
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::GroupIdNotFound
