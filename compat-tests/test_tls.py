@@ -225,6 +225,8 @@ def test_rolling_restarts_secure_a_cluster_without_a_failed_call(ends, new_broke
     standby.run(f"mirror alter standby --source {source['bootstrap.servers']} --source-config {tmp_path / 'source.conf'}")
     # The HTTP clients need not move before restart 3.
     migration.restart(load, admin, services)
+    # The fourth node restarts last, and until then must keep to the controllers' plaintext listener.
+    assert not any(re.search("sent plaintext.*listener=CONTROLLER_SSL", node.log.read_text()) for node in cluster.nodes)
     services.user, services.tls = "shop", ssl.create_default_context(cafile=reader.home / "ca.pem")
     migration.restart(load, admin, services)
     services.assert_closed()

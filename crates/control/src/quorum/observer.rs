@@ -166,6 +166,8 @@ pub(super) struct Observer {
     /// Where to ask when the leader is not known, in turn.
     bootstrap: Vec<(Arc<str>, u16)>,
     next_bootstrap: usize,
+    /// The address at which the leader of the current epoch last failed.
+    failed_address: Option<(Arc<str>, u16)>,
     part: Arc<ObserverPart>,
     leadership: watch::Sender<Leadership>,
     failure: watch::Sender<Option<String>>,
@@ -203,6 +205,7 @@ impl Observer {
             applier,
             bootstrap,
             next_bootstrap: 0,
+            failed_address: None,
             part: Arc::new(ObserverPart { leader: Mutex::new(None), stop: CancellationToken::new(), pool }),
             leadership,
             failure,
@@ -320,8 +323,8 @@ impl Observer {
             let mut leader = self.part.leader.lock();
             let named_another =
                 leader.as_ref().is_some_and(|(_, host, port)| (host, *port) != (&peer.host, peer.port));
-            if !named_another {
-                *leader = None;
+            if !named_another && let Some((_, host, port)) = leader.take() {
+                self.failed_address = Some((host, port));
             }
         }
         outcome
@@ -384,18 +387,23 @@ impl Observer {
             return;
         }
         let known = Leadership { leader: (id >= 0).then_some(id), epoch, is_me: false };
-        self.leadership.send_if_modified(|before| {
+        let has_changed = self.leadership.send_if_modified(|before| {
             let changed = *before != known;
             *before = known;
             changed
         });
+        if has_changed {
+            self.failed_address = None;
+        }
         if id < 0 {
             return;
         }
         let named = endpoints.iter().find(|e| e.node_id.0 == id);
         let named = named.and_then(|e| Some((Arc::from(&*e.host), u16::try_from(e.port).ok()?)));
-        let configured = || self.config.voters.get(&id)?.place();
-        if let Some((host, port)) = named.or_else(configured) {
+        // The controllers name the listener that they use themselves, whose protocol may not be this broker's during a rolling restart.
+        let configured = self.config.voters.get(&id).and_then(|it| it.place());
+        let preferred = configured.clone().filter(|it| self.failed_address.as_ref() != Some(it));
+        if let Some((host, port)) = preferred.or(named).or(configured) {
             *self.part.leader.lock() = Some((id, host, port));
         }
     }
