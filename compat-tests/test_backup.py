@@ -257,6 +257,21 @@ def test_a_running_backup_outlasts_an_outage_and_knows_its_last_point_after_a_re
 
 
 @pytest.mark.prometheus
+def test_a_running_backup_does_not_start_again_in_an_empty_mount_point(site: Site, topic, tmp_path: Path) -> None:
+    site.write(topic(), "record")
+    store, volume = tmp_path / "mount-point", tmp_path / "volume"
+    store.mkdir()
+    with running(site, f"backup create {store} --every 2s") as backup:
+        backup.until_printed("Created point")
+        store.rename(volume)
+        store.mkdir()
+        backup.until_printed("are no longer in")
+        assert not list(store.iterdir())
+        points = backup.log.read_text().count("Created point")
+        volume.replace(store)
+        until("the backup continues", lambda: backup.log.read_text().count("Created point") > points)
+
+
 def test_the_alerts_fire_for_an_old_absent_or_incomplete_backup_only(tmp_path: Path) -> None:
     def case(alerts: list[str], up: str = "1x60", job: str = "ottla-backup", **series: str) -> dict[str, object]:
         values = {"up": up} | {f"ottla_backup_{name}": it for name, it in series.items()}

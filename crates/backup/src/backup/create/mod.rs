@@ -74,12 +74,13 @@ pub struct Backup {
     client: Arc<AdminClient>,
     options: CreateOptions,
     checked_pages: CheckedPages,
+    has_added_point: bool,
 }
 
 impl Backup {
     pub fn new(store: Arc<BackupStore>, client: Arc<AdminClient>, options: CreateOptions) -> Backup {
         assert!(!options.checkpoint_interval.is_zero(), "a pass has time between its checkpoints");
-        Backup { store, client, options, checked_pages: CheckedPages::new() }
+        Backup { store, client, options, checked_pages: CheckedPages::new(), has_added_point: false }
     }
 
     /// Adds a point. The caller fails the run if one of its gaps is a loss. It may be called again after any result, or after it was
@@ -106,7 +107,7 @@ impl Backup {
                 result => break result?,
             }
         };
-        self.options.full = false;
+        (self.options.full, self.has_added_point) = (false, true);
         Ok(Arc::new(manifest))
     }
 
@@ -118,6 +119,14 @@ impl Backup {
         progress.begin("Reading the last point", 0);
         let series = series_of(&selection.filter);
         let parent = Parent::find(&self.store, series, self.options.full, &mut self.checked_pages).await?;
+        // An empty mount point would accept a new backup, which the mount then hides. A prune keeps the newest point.
+        if self.has_added_point && parent.last_time.is_none() && parent.owner.is_none() {
+            return Err(BackupError::Unavailable(format!(
+                "The points that this process has added are no longer in {}. Check that the store is mounted. To begin a new backup \
+                 there, restart the process",
+                self.store.url()
+            )));
+        }
         Box::pin(Run::new(&self.store, &self.client, &self.options, selection, progress, parent).run()).await
     }
 }
