@@ -36,6 +36,12 @@ def test_remote_storage_unavailable(book: Runbook) -> None:
     book.write(2, LARGE)
     book.until_logged(broker, "Failed to copy")
     book.until_diagnosed("REMOTE_STORAGE_FAILED")
+    # An empty mount point lacks every object, which is no corruption.
+    store.mkdir()
+    book.fetch(broker, 1)
+    book.until_logged(broker, "Remote storage is unavailable")
+    book.until_diagnosed("REMOTE_STORAGE_FAILED")
+    assert "REMOTE_OBJECT_CORRUPT" not in book.run("cluster health", status=1)
     assert "remote-storage-unavailable.md" in book.run("explain topic", status=3)
     assert book.page.first(book.page.quotes, "is missing or empty") in book.run("cluster health", status=1)
     assert COPY_LAG in book.page.quotes and sum(scraped(broker, COPY_LAG)) > 0

@@ -130,7 +130,11 @@ impl Tiering {
             }
             Err(error) => error,
             Ok(()) => {
-                if self.monitor.problems.lock().remove(&key).is_some() && activity == Activity::Probe {
+                let mut problems = self.monitor.problems.lock();
+                if problems.remove(&key).is_some() && activity == Activity::Probe {
+                    // The next read reports an object that is still missing.
+                    problems.retain(|_, problem| !problem.is_corrupt);
+                    drop(problems);
                     tracing::info!("Remote storage is available again");
                 }
                 return;
@@ -234,11 +238,14 @@ impl Tiering {
         first.or_else(|| self.slow_requests())
     }
 
-    /// Reports corrupt and stray objects.
+    /// Reports corrupt and stray objects. While the store itself fails, as when it is not mounted, a missing object proves nothing.
     pub(super) fn add_object_conditions(&self, conditions: &mut Conditions) {
-        for problem in self.monitor.problems.lock().values().filter(|problem| problem.is_corrupt) {
+        let problems = self.monitor.problems.lock();
+        let is_available = !problems.contains_key(&(Activity::Probe, None));
+        for problem in problems.values().filter(|problem| is_available && problem.is_corrupt) {
             conditions.add(Code::RemoteObjectCorrupt, &problem.message);
         }
+        drop(problems);
         for (url, _) in self.monitor.strays.lock().iter().filter(|(_, at)| at.elapsed() <= STRAY_MEMORY) {
             conditions.add(Code::StrayRemoteSegments, url);
         }
