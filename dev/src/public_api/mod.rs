@@ -18,9 +18,9 @@ use crate::process::{Fallible, cargo, extract_commit, passes, quietly, root, tar
 use crate::tally::Outcome;
 
 /// The commit of the last release. Programs that compile against it must keep compiling.
-const BASELINE: &str = "6ecdbfe";
+const BASELINE: &str = "f2cab90d";
 /// The paths that are added to the API on purpose since [`BASELINE`]. A path includes its members.
-const ADDED: &[&str] = &[];
+const ADDED: &[&str] = &["ottla::testing::Cluster::kill_node", "ottla::testing::Cluster::leader"];
 
 /// Runs both checks. `semver` is cargo-semver-checks.
 pub(crate) fn check(mut semver: Command) -> Fallible<Outcome> {
