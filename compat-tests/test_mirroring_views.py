@@ -8,6 +8,7 @@ from confluent_kafka import Producer
 from rig import places
 from rig.cli import cli
 from rig.diagnosis import until_diagnosed
+from rig.mirroring import AUTHORIZER
 from rig.prometheus import MONITORING, enable_http, node_get, scraped
 from rig.wait import until
 
@@ -85,12 +86,22 @@ def test_the_views_follow_a_mirror(new_broker):
     assert node_get(node, "/health/ready").status == 200
 
 
+def test_create_warns_of_the_acls_that_it_does_not_copy(new_broker):
+    source, target = new_broker("acl-source", AUTHORIZER), new_broker("acl-target", AUTHORIZER)
+    cli(source, "topics create orders")
+    create = f"mirror create standby --source {source.bootstrap} --dry-run"
+    assert "ACLs are not copied" not in cli(target, create).stderr
+    cli(source, "acls add --allow-principal User:shop --topic orders --operation Write")
+    assert "ACLs are not copied" in cli(target, create).stderr
+    assert "ACLs are not copied" not in cli(target, create + " --acls").stderr
+
+
 def test_create_warns_of_the_settings_that_it_does_not_copy(new_broker, tmp_path):
     source = new_broker("tiered-source", {"remote.log.storage.system.enable": "true", "remote.storage.url": f"file://{tmp_path}"})
     cli(source, "topics create tiered -c remote.storage.enable=true")
     cli(source, "topics create strict -c min.insync.replicas=2")
     cli(source, "topics create checked -c confluent.value.schema.validation=true")
     warnings = cli(new_broker("untiered-target"), f"mirror create move --source {source.bootstrap} --dry-run").stderr
-    assert re.search(r"(?m)remote.storage.enable is not copied.*: tiered$", warnings), warnings
+    assert re.search(r"(?m)remote.storage.enable is not copied.*local.retention.ms.*: tiered$", warnings), warnings
     assert re.search(r"(?m)min.insync.replicas is not copied.*: strict$", warnings), warnings
     assert re.search(r"(?m)schema.validation is not copied.*: checked$", warnings), warnings

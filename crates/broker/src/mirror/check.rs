@@ -66,6 +66,8 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     if check.options.copy_acls {
         checker.acls(context, &topics).await;
         checker.opposite_mirrors(context).await;
+    } else {
+        checker.uncopied_acls(context, &listing, lists_all_groups).await;
     }
     Ok(checker.result)
 }
@@ -178,7 +180,11 @@ impl Checker<'_> {
         let validated = with_setting(self.client, &new, &schema_validation::SWITCHES, is_on).await;
         for (key, found, effect) in [
             (MIN_ISR_KEY, higher, &*format!("is higher at the source than this cluster's {local}")),
-            (TIERED_KEY, tiered, "without it the source's remote records fill the local disks"),
+            (
+                TIERED_KEY,
+                tiered,
+                "without it and local.retention.ms or local.retention.bytes the source's remote records fill the local disks",
+            ),
             ("confluent.*.schema.validation", validated, "without it a promoted topic accepts any record"),
         ] {
             self.result.warnings.extend(match found {
@@ -223,18 +229,32 @@ impl Checker<'_> {
         }
     }
 
+    /// A standby without the applications' ACLs rejects them after a failover, when the source can no longer be read.
+    async fn uncopied_acls(
+        &mut self,
+        context: &MirrorContext,
+        listing: &Listing,
+        may_describe_cluster: bool,
+    ) {
+        let image = context.image();
+        if !has_authorizer(context) || listing.topics.keys().all(|it| image.topics().get(it).is_some()) {
+            return;
+        }
+        // A source that denies something has an authorizer.
+        if !may_describe_cluster || acls::read(self.client).await.is_ok_and(|it| !it.is_empty()) {
+            self.result.warnings.push(
+                "The source's ACLs are not copied, so its applications may be denied here. Add --acls, or grant their rights here"
+                    .to_owned(),
+            );
+        }
+    }
+
     async fn acls(&mut self, context: &MirrorContext, selected: &NameMatcher) {
         let result = &mut self.result;
         result
             .errors
             .extend(acls::read(self.client).await.err().map(|why| format!("Cannot copy ACLs: {why}")));
-        if context
-            .cluster
-            .layers
-            .load()
-            .file_value("authorizer.class.name")
-            .is_none_or(|it| it.trim().is_empty())
-        {
+        if !has_authorizer(context) {
             result.warnings.push(
                 "The copied ACLs have no effect until this cluster sets authorizer.class.name".to_owned(),
             );
@@ -248,6 +268,10 @@ impl Checker<'_> {
             covered,
         ));
     }
+}
+
+fn has_authorizer(context: &MirrorContext) -> bool {
+    context.cluster.layers.load().file_value("authorizer.class.name").is_some_and(|it| !it.trim().is_empty())
 }
 
 /// Returns the authorized operations on the selected groups that the broker coordinates.

@@ -83,7 +83,7 @@ pub(super) fn of(reason: HoldReason, topic: &str, largest: &HeldPartition<'_>) -
             Info,
             "Deleted records stay on the disk until their segment has rolled and is wholly below the log start offset.",
             &["segment.ms", "segment.bytes"],
-            format!("Delete up to the end of the segment, or roll segments sooner with {}.", set("segment.bytes=BYTES")),
+            format!("Delete up to the end of the segment. An active segment must roll first: {} makes that happen sooner.", set("segment.bytes=BYTES")),
         ),
         HoldReason::HighWatermark => (
             "HIGH_WATERMARK",
