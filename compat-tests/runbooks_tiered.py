@@ -39,7 +39,7 @@ def test_remote_storage_unavailable(book: Runbook) -> None:
     # An empty mount point lacks every object, which is no corruption.
     store.mkdir()
     book.fetch(broker, 1)
-    book.until_logged(broker, "Remote storage is unavailable")
+    until("the read and the probe fail", lambda: "Failed to read" in (log := broker.since_start()) and "Remote storage is unavailable" in log)
     book.until_diagnosed("REMOTE_STORAGE_FAILED")
     assert "REMOTE_OBJECT_CORRUPT" not in book.run("cluster health", status=1)
     assert "remote-storage-unavailable.md" in book.run("explain topic", status=3)
