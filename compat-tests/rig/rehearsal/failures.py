@@ -12,7 +12,10 @@ NODES_DOWN = {"BROKERS_DOWN", "UNDER_REPLICATED", "CONTROLLERS_LAGGING"} | IN_TR
 def fill_a_disk(team: Team) -> None:
     """Other files take most of a disk, and a runaway producer takes the rest."""
     runbook, operator, topic = Section("runbooks/disk-full", "Steps"), team.operator, "debug-log"
+    # The balancer would move the partition off the disk, sometimes before that is full.
+    operator.run("ottla configs set --broker-defaults cluster.balance.mode=advise")
     create_topic(team, topic)
+    until("no replica moves", lambda: not operator.query("reassign list")["reassignments"], 120)
     [described] = operator.query(f"topics describe {topic}")["topics"]
     partition = team.rng.choice(described["partitions"])
     number = team.rng.choice(partition["replicas"])
@@ -29,6 +32,7 @@ def fill_a_disk(team: Team) -> None:
             operator.confirm(runbook.line("delete-records", {"orders": topic, "7d": "0s"}))
         team.apps.until_progress()
         node.disks[0].empty()
+    operator.run(Section("guides/cluster", "Continuous balancing").line("configs set"))
 
 
 def replace_a_disk(team: Team) -> None:
