@@ -185,7 +185,7 @@ fn a_voter_change_that_times_out_leaves_a_quorum_that_survives_one_failure() {
         let (leader, voter) = (cluster.quorum(3).clone(), as_voter(&cluster, 1));
         let adding = leader.add_voter(1, voter, Instant::now() + Duration::from_secs(3));
         let interrupts = async {
-            until("the learner is added", || !cluster.quorum(2).describe().observers.is_empty()).await;
+            until("the learner is added", || cluster.quorum(2).voter().unwrap().member(1).is_some()).await;
             cluster.propose(3, 1).await;
             cluster.cut.lock().insert(2);
             cluster.start_dynamic(1).await;

@@ -41,7 +41,12 @@ async fn a_follower_with_an_offline_directory_does_not_hold_the_high_watermark()
     let log_dirs = vec![uuid::Uuid::from_u128(2000)];
     let offline =
         BrokerRegistrationChangeRecord { broker_id: 3, broker_epoch, log_dirs, ..Default::default() };
-    let shrink = PartitionChangeRecord { topic_id: TOPIC.0, isr: Some(vec![1, 2]), ..Default::default() };
+    let shrink = PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: TOPIC.0,
+        isr: Some(vec![1, 2]),
+        ..Default::default()
+    };
     cluster.publish(&[offline.into(), shrink.into()]);
     let lag_limit = std::time::Duration::from_millis(LAG_MS as u64);
     tokio::time::sleep(lag_limit).await;
