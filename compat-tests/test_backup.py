@@ -256,7 +256,6 @@ def test_a_running_backup_outlasts_an_outage_and_knows_its_last_point_after_a_re
     source.run(f"backup verify {store}")
 
 
-@pytest.mark.prometheus
 def test_a_running_backup_does_not_start_again_in_an_empty_mount_point(site: Site, topic, tmp_path: Path) -> None:
     site.write(topic(), "record")
     store, volume = tmp_path / "mount-point", tmp_path / "volume"
@@ -272,6 +271,7 @@ def test_a_running_backup_does_not_start_again_in_an_empty_mount_point(site: Sit
         until("the backup continues", lambda: backup.log.read_text().count("Created point") > points)
 
 
+@pytest.mark.prometheus
 def test_the_alerts_fire_for_an_old_absent_or_incomplete_backup_only(tmp_path: Path) -> None:
     def case(alerts: list[str], up: str = "1x60", job: str = "ottla-backup", **series: str) -> dict[str, object]:
         values = {"up": up} | {f"ottla_backup_{name}": it for name, it in series.items()}
