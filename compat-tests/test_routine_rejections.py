@@ -16,6 +16,7 @@ from rig.wait import until
 pytestmark = pytest.mark.ottla_only("it has no health command")
 
 REPLICA_SYNCED = 10010
+OUT_OF_ORDER_SEQUENCE_NUMBER = 45
 
 
 def rejections(node):
@@ -42,6 +43,20 @@ def test_an_abandoned_handshake_and_an_outdated_proof_are_only_logged(new_broker
     until("the timeout is logged", lambda: "did not authenticate" in node.since_start())
     assert not rejections_after(other_port, wire.framed(wire.header(REPLICA_SYNCED, 0, 1) + b"\0"))
     assert rejections_after(other_port, wire.framed(wire.header(9999, 0, 1)))
+
+
+def test_a_batch_that_overtakes_a_retry_is_listed_only_for_its_topic(new_broker):
+    node = new_broker("routine-gap")
+    cli(node, "topics create orders")
+
+    def send(sequence):
+        return wire.produce_answer(connection.ask(wire.produce(1, "orders", wire.values_batch([b"x"], producer=(7, 0, sequence)))))[0]
+
+    with wire.Wire(node) as connection:
+        until("the partition accepts a batch", lambda: send(0) == 0)
+        assert [send(2), send(1), send(2)] == [OUT_OF_ORDER_SEQUENCE_NUMBER, 0, 0]
+    assert not rejections(node)
+    assert "OUT_OF_ORDER_SEQUENCE_NUMBER" in str(result(node, "explain topic orders"))
 
 
 def test_a_bootstrap_server_that_closes_the_connection_does_not_hide_the_others(broker):

@@ -17,7 +17,7 @@ use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER};
 use crate::schema::mirror::{BrokerMirrorReport, TopicState};
 use crate::security::NodeSecurity;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{CollectBTree, Ms, TopicName};
+use crate::types::{CollectBTree, ErrorCode, Ms, TopicName};
 
 pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeReport {
     let broker = &*cx.broker;
@@ -175,7 +175,8 @@ async fn conditions_for(
         .rejections
         .recent()
         .into_iter()
-        .filter(|it| !it.is_report_only())
+        // A producer recovers from a gap itself. It causes one whenever it retries a batch while later ones are in flight.
+        .filter(|it| !it.is_report_only() && it.reason != ErrorCode::OutOfOrderSequenceNumber.name())
         .map(|it| it.reason)
         .collect_btree();
     client_defaults::check(&broker.config, &reasons, &mut conditions);
