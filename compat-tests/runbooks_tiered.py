@@ -61,6 +61,19 @@ def test_remote_object_corrupt(book: Runbook) -> None:
         book.until_diagnosed("REMOTE_OBJECT_CORRUPT", "REMOTE_STORAGE_FAILED")
         return backup
 
+    # Unlike a missing object, a wrong checksum is still reported while the store is unavailable.
+    intact = lost.read_bytes()
+    lost.write_bytes(bytes(len(intact)))
+    book.fetch(broker, 1)
+    book.until_diagnosed("REMOTE_OBJECT_CORRUPT", "REMOTE_STORAGE_FAILED")
+    unmounted = book.move_away(store)
+    until("the probe fails", lambda: "Remote storage is unavailable" in broker.since_start())
+    assert "REMOTE_OBJECT_CORRUPT" in book.ottla("cluster health", status=1)
+    unmounted.rename(store)
+    lost.write_bytes(intact)
+    broker.stop()
+    broker.start()
+
     lose_object().rename(lost)
     book.fetch(broker, 1)
     book.check_recovered()

@@ -83,6 +83,8 @@ struct Problem {
     message: String,
     /// Whether an object is missing or corrupt.
     is_corrupt: bool,
+    /// Whether an object is missing. A store that is not mounted lacks them all.
+    is_missing: bool,
     is_being_retried: bool,
 }
 
@@ -133,7 +135,7 @@ impl Tiering {
                 let mut problems = self.monitor.problems.lock();
                 if problems.remove(&key).is_some() && activity == Activity::Probe {
                     // The next read reports an object that is still missing.
-                    problems.retain(|_, problem| !problem.is_corrupt);
+                    problems.retain(|_, problem| !problem.is_missing);
                     drop(problems);
                     tracing::info!("Remote storage is available again");
                 }
@@ -149,6 +151,7 @@ impl Tiering {
             _ => None,
         };
         let is_corrupt = damaged.is_some();
+        let is_missing = matches!(error, TieringError::Remote(RemoteError::Missing(_)));
         match damaged {
             Some(subject) if self.monitor.repeats.is_due(&subject) => tracing::error!("{message}"),
             None if self.monitor.repeats.is_due(&activity.failure(None)) => tracing::warn!("{message}"),
@@ -156,8 +159,10 @@ impl Tiering {
         }
         let memory = self.problem_memory();
         let mut problems = self.monitor.problems.lock();
-        problems
-            .insert(key, Problem { failed_at: Instant::now(), message, is_corrupt, is_being_retried: false });
+        problems.insert(
+            key,
+            Problem { failed_at: Instant::now(), message, is_corrupt, is_missing, is_being_retried: false },
+        );
         // The partition of an old failure may be gone, and then never reports a success.
         while problems.last_key_value().is_some_and(|(_, problem)| !problem.is_recent(memory)) {
             problems.pop_last();
@@ -242,7 +247,7 @@ impl Tiering {
     pub(super) fn add_object_conditions(&self, conditions: &mut Conditions) {
         let problems = self.monitor.problems.lock();
         let is_available = !problems.contains_key(&(Activity::Probe, None));
-        for problem in problems.values().filter(|problem| is_available && problem.is_corrupt) {
+        for problem in problems.values().filter(|it| it.is_corrupt && (is_available || !it.is_missing)) {
             conditions.add(Code::RemoteObjectCorrupt, &problem.message);
         }
         drop(problems);
