@@ -362,7 +362,8 @@ impl Observer {
         let Some(partition) = partitions.next() else {
             return passing("the response lacks the metadata partition");
         };
-        self.learn_leader(&partition.current_leader, &response.node_endpoints);
+        let served_by = (partition.error_code == 0).then_some(peer);
+        self.learn_leader(&partition.current_leader, &response.node_endpoints, served_by);
         if partition.error_code != 0 {
             return passing(error_name(partition.error_code));
         }
@@ -381,7 +382,13 @@ impl Observer {
         self.take_records(partition, end)
     }
 
-    fn learn_leader(&mut self, leader: &LeaderIdAndEpoch, endpoints: &[NodeEndpoint]) {
+    /// `served_by` is the address at which the fetch has succeeded. Only the leader serves one.
+    fn learn_leader(
+        &mut self,
+        leader: &LeaderIdAndEpoch,
+        endpoints: &[NodeEndpoint],
+        served_by: Option<&Peer>,
+    ) {
         let (id, epoch) = (leader.leader_id.0, leader.leader_epoch);
         if epoch < self.leadership.borrow().epoch {
             return;
@@ -399,11 +406,14 @@ impl Observer {
             return;
         }
         let named = endpoints.iter().find(|e| e.node_id.0 == id);
-        let named = named.and_then(|e| Some((Arc::from(&*e.host), u16::try_from(e.port).ok()?)));
+        let named = named.and_then(|e| Some((Arc::<str>::from(&*e.host), u16::try_from(e.port).ok()?)));
         // The controllers name the listener that they use themselves, whose protocol may not be this broker's during a rolling restart.
         let configured = self.config.voters.get(&id).and_then(|it| it.place());
         let preferred = configured.clone().filter(|it| self.failed_address.as_ref() != Some(it));
-        if let Some((host, port)) = preferred.or(named).or(configured) {
+        // Another host name may stand for several controllers.
+        let working = served_by.filter(|peer| named.as_ref().is_some_and(|(host, _)| *host == peer.host));
+        let working = working.map(|peer| (Arc::clone(&peer.host), peer.port));
+        if let Some((host, port)) = preferred.or(working).or(named).or(configured) {
             *self.part.leader.lock() = Some((id, host, port));
         }
     }
