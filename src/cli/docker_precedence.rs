@@ -8,6 +8,7 @@ use std::path::Path;
 use super::docker_variables::{self, non_blank};
 use super::docker_volumes::may_have_data;
 use super::{Environment, docker_bitnami, docker_volumes};
+use crate::config::broker::security_check::has_authorizer;
 use crate::config::{Props, Setup, file};
 use crate::env::Disk;
 use crate::env::disk::{read_file, replace_file};
@@ -106,9 +107,9 @@ fn changes_security(disk: &dyn Disk, merged: &Props, alone: &Props) -> bool {
     let changes = |parts: &[&str]| changes_any(merged, alone, parts);
     let environment = Environment::new();
     let inputs = docker_bitnami::Inputs { disk, environment: &environment, props: merged };
-    let has_authorizer = merged.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
     (inputs.has_secured_listener() && changes(&["listener", "ssl.", "sasl.", "security.", "reauth"]))
-        || (has_authorizer && changes(&["authorizer.", "super.users", "allow.everyone.", "principal."]))
+        || (has_authorizer(merged)
+            && changes(&["authorizer.", "super.users", "allow.everyone.", "principal."]))
 }
 
 /// True if `merged` differs from `alone` in the node's identity, or in where and how long it keeps records. A node on a replaced volume

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::Request as _;
 use super::MirrorContext;
 use super::source::{self, SourceError, printable};
 use super::sync::acls;
-use super::sync::settings::{MIN_ISR_KEY, with_setting};
+use super::sync::settings::{MIN_ISR_KEY, with_settings};
 use super::sync::source_reads::{Listing, ask, list_named, named_topics};
 use crate::admin::{AdminClient, Target, mirrors};
 use crate::config::{Props, schema_validation};
@@ -173,12 +173,19 @@ impl Checker<'_> {
         let (image, local) = (context.image(), local.unwrap_or(1));
         let new: Vec<&str> =
             listing.topics.keys().map(String::as_str).filter(|it| image.topics().get(it).is_none()).collect();
-        let is_higher = |value: &str| value.parse::<i64>().is_ok_and(|it| it > local);
-        let is_on = |value: &str| value.eq_ignore_ascii_case("true");
-        let higher = with_setting(self.client, &new, &[MIN_ISR_KEY], is_higher).await;
-        let tiered = with_setting(self.client, &new, &[TIERED_KEY], is_on).await;
-        let validated = with_setting(self.client, &new, &schema_validation::SWITCHES, is_on).await;
-        for (key, found, effect) in [
+        let matters = |key: &str, value: &str| match key {
+            MIN_ISR_KEY => value.parse::<i64>().is_ok_and(|it| it > local),
+            _ => value.eq_ignore_ascii_case("true"),
+        };
+        let groups = [&[MIN_ISR_KEY][..], &[TIERED_KEY], &schema_validation::SWITCHES];
+        let [higher, tiered, validated] = match with_settings(self.client, &new, groups, matters).await {
+            Ok(found) => found,
+            Err(why) => {
+                let keys = groups.concat().join(", ");
+                return self.result.warnings.push(format!("Cannot read {keys} at the source: {why}"));
+            }
+        };
+        for (key, names, effect) in [
             (MIN_ISR_KEY, higher, &*format!("is higher at the source than this cluster's {local}")),
             (
                 TIERED_KEY,
@@ -187,13 +194,8 @@ impl Checker<'_> {
             ),
             ("confluent.*.schema.validation", validated, "without it a promoted topic accepts any record"),
         ] {
-            self.result.warnings.extend(match found {
-                Ok(names) => finding(
-                    &format!("{key} is not copied, and {effect}. Set it here on these topics"),
-                    names.iter().map(String::as_str).collect(),
-                ),
-                Err(why) => Some(format!("Cannot read {key} at the source: {why}")),
-            });
+            let text = format!("{key} is not copied, and {effect}. Set it here on these topics");
+            self.result.warnings.extend(finding(&text, names));
         }
     }
 
@@ -237,7 +239,9 @@ impl Checker<'_> {
         may_describe_cluster: bool,
     ) {
         let image = context.image();
-        if !has_authorizer(context) || listing.topics.keys().all(|it| image.topics().get(it).is_some()) {
+        if !context.cluster.layers.load().has_authorizer()
+            || listing.topics.keys().all(|it| image.topics().get(it).is_some())
+        {
             return;
         }
         // A source that denies something has an authorizer.
@@ -254,7 +258,7 @@ impl Checker<'_> {
         result
             .errors
             .extend(acls::read(self.client).await.err().map(|why| format!("Cannot copy ACLs: {why}")));
-        if !has_authorizer(context) {
+        if !context.cluster.layers.load().has_authorizer() {
             result.warnings.push(
                 "The copied ACLs have no effect until this cluster sets authorizer.class.name".to_owned(),
             );
@@ -268,10 +272,6 @@ impl Checker<'_> {
             covered,
         ));
     }
-}
-
-fn has_authorizer(context: &MirrorContext) -> bool {
-    context.cluster.layers.load().file_value("authorizer.class.name").is_some_and(|it| !it.trim().is_empty())
 }
 
 /// Returns the authorized operations on the selected groups that the broker coordinates.

@@ -301,6 +301,12 @@ impl Layers {
         self.file.get(key).map(String::as_str)
     }
 
+    /// True if the file names an authorizer.
+    #[doc(hidden)]
+    pub fn has_authorizer(&self) -> bool {
+        broker::security_check::has_authorizer(&self.file)
+    }
+
     /// The dynamic keys with a prefix of tiered storage that were set or changed since `before`. Such keys are read only from the file.
     #[doc(hidden)]
     pub fn new_prefixed_tiering_keys(&self, before: &Layers) -> BTreeSet<&str> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use uuid::Uuid;
 
-use super::topics::directory;
+use super::topics::{Partition, directory};
 use crate::types::{BrokerEpoch, NodeId};
 
 /// Registered brokers by id.
@@ -129,6 +129,13 @@ impl Brokers {
     /// True if none is registered.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
+    }
+
+    /// True if the broker is registered, and the log directory of its replica of `partition` has failed or is missing.
+    #[doc(hidden)]
+    pub fn is_dir_offline(&self, partition: &Partition, broker: NodeId) -> bool {
+        let known = self.get(broker).zip(partition.directory_of(broker));
+        known.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
     }
 
     pub(super) fn put(&mut self, broker: Broker) {

@@ -130,8 +130,7 @@ impl MetadataImage {
 
     /// True if the log directory that the replica of `partition` on `broker` lies in is out of use.
     pub fn is_dir_offline(&self, partition: &Partition, broker: NodeId) -> bool {
-        let known = self.brokers.get(broker).zip(partition.directory_of(broker));
-        known.is_some_and(|(broker, dir)| !broker.has_online_dir(dir))
+        self.brokers.is_dir_offline(partition, broker)
     }
 
     /// Says how far the log has been applied. Control records and empty entries take offsets too, so the one who reads

@@ -261,7 +261,7 @@ fn is_secured(setup: &Setup) -> Result<bool, NodeError> {
     let of_controllers = config.controller_listener_names.iter().map(|name| protocol_of(setup, name));
     let http = super::monitoring::http_protocols(setup)?.map(|(_, protocol)| protocol);
     Ok(own.chain(of_controllers).chain(http).any(|protocol| protocol != SecurityProtocol::Plaintext)
-        || setup.layers.file_value("authorizer.class.name").is_some_and(|class| !class.trim().is_empty()))
+        || setup.layers.has_authorizer())
 }
 
 /// The newest metadata on the disk, and the TLS settings that follow from them.

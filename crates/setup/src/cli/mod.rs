@@ -139,7 +139,7 @@ pub fn warnings(props: &Props) -> Vec<String> {
             }
             None => {
                 if found(broker::PLUGIN_KEYS).is_some() {
-                    if props.get("authorizer.class.name").is_none_or(|class| class.trim().is_empty()) {
+                    if !security_check::has_authorizer(props) {
                         let why = "authorizer.class.name is not set, so every client has full access";
                         warnings.push(format!("Configuration {shown} has no effect: {why}."));
                     } else if let Some(mistake) = mistakes::in_value(value) {

@@ -83,21 +83,25 @@ async fn read_at(
     Ok(all)
 }
 
-/// The topics whose value of one of `keys` at the source `matches`.
-pub(in crate::mirror) async fn with_setting(
+/// For each group of keys, the topics for which a key of the group and its value at the source satisfy `matches`.
+pub(in crate::mirror) async fn with_settings<'a, const N: usize>(
     client: &AdminClient,
-    names: &[&str],
-    keys: &[&str],
-    matches: impl Fn(&str) -> bool,
-) -> Result<Vec<String>, SourceError> {
-    let mut found = Vec::new();
+    names: &[&'a str],
+    groups: [&[&str]; N],
+    matches: impl Fn(&str, &str) -> bool,
+) -> Result<[Vec<&'a str>; N], SourceError> {
+    let mut found = [const { Vec::new() }; N];
     for names in names.chunks(TOPICS_PER_REQUEST) {
-        let request = describe_request(names, keys);
+        let request = describe_request(names, &groups.concat());
         for result in ask(Box::pin(client.call(Target::Any, 1..=4, &request))).await?.results {
-            let entries = result.configs.iter().filter(|it| keys.contains(&it.name.as_str()));
-            let is_match = entries.filter_map(|it| it.value.as_deref()).any(&matches);
-            let name = names.iter().find(|it| is_match && **it == result.resource_name.as_str());
-            found.extend(name.map(|it| (*it).to_owned()));
+            let Some(name) = names.iter().find(|it| **it == result.resource_name.as_str()) else { continue };
+            let entries =
+                result.configs.iter().filter_map(|it| Some((it.name.as_str(), it.value.as_deref()?)));
+            for (keys, found) in groups.iter().zip(&mut found) {
+                if entries.clone().any(|(key, value)| keys.contains(&key) && matches(key, value)) {
+                    found.push(*name);
+                }
+            }
         }
     }
     Ok(found)

@@ -121,11 +121,17 @@ fn is_secured(layers: &Layers, config: &BrokerConfig) -> bool {
     // A broker connects to the controller listener without having it among its own.
     let is_controllers =
         |name: &str| config.controller_listener_names.iter().any(|n| n.eq_ignore_ascii_case(name));
-    layers.file_value("authorizer.class.name").is_some_and(|class| !class.trim().is_empty())
+    layers.has_authorizer()
         || config.listeners.iter().any(|endpoint| endpoint.protocol != SecurityProtocol::Plaintext)
         || protocol_map(layers)
             .iter()
             .any(|(name, protocol)| *protocol != SecurityProtocol::Plaintext && is_controllers(name))
+}
+
+/// True if `props` name an authorizer.
+#[doc(hidden)]
+pub fn has_authorizer(props: &Props) -> bool {
+    props.get("authorizer.class.name").is_some_and(|class| !class.trim().is_empty())
 }
 
 /// The listener names of `listener.security.protocol.map` in lower case, each with its protocol.

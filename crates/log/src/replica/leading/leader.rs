@@ -627,9 +627,8 @@ impl Leader {
         registration: &Registration,
         brokers: &Brokers,
     ) {
-        let known = brokers.get(node).zip(registration.directory_of(node));
         if let Some(follower) = self.followers.iter_mut().find(|it| it.node == node) {
-            follower.has_offline_dir = known.is_some_and(|(broker, dir)| !broker.has_online_dir(dir));
+            follower.has_offline_dir = brokers.is_dir_offline(registration, node);
         }
     }
 
