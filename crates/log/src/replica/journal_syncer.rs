@@ -33,18 +33,10 @@ pub(super) struct JournalSyncer {
     is_closing: AtomicBool,
 }
 
-/// A partition that waits for the commit of a round.
-pub(super) struct CommitWaiter {
-    pub(super) round: Round,
-    /// Partitions own their syncers, so this reference is weak.
-    pub(super) partition: Weak<Partition>,
-    /// Whether it gets [`Partition::write_for_commit`] first.
-    pub(super) needs_write: bool,
-}
-
 #[derive(Default)]
 struct Queue {
-    partitions: Vec<CommitWaiter>,
+    /// Partitions own their syncers, so these references are weak.
+    partitions: Vec<(Round, Weak<Partition>)>,
     /// How many threads are committing or about to.
     threads: usize,
     /// How many of them wait for the disk.
@@ -86,12 +78,12 @@ impl JournalSyncer {
     }
 
     /// To be called after each journaled append. `waiting` gets [`Partition::journal_committed`] once its round has been committed.
-    pub(super) fn request(self: &Arc<Self>, waiting: Option<CommitWaiter>) {
+    pub(super) fn request(self: &Arc<Self>, waiting: Option<(Round, &Arc<Partition>)>) {
         if waiting.is_none() && !self.dir.has_journal_backlog() {
             return;
         }
         let mut queue = self.queue.lock();
-        queue.partitions.extend(waiting);
+        queue.partitions.extend(waiting.map(|(round, partition)| (round, Arc::downgrade(partition))));
         if self.needs_thread(&queue) {
             queue.threads += 1;
             drop(queue);
@@ -128,18 +120,12 @@ impl JournalSyncer {
 
     fn commit_until_idle(self: &Arc<Self>) {
         while let Some(mut waiting) = self.begin_commit() {
-            for partition in
-                waiting.iter().filter(|it| it.needs_write).filter_map(|it| it.partition.upgrade())
-            {
-                partition.write_for_commit();
-            }
-            self.queue.lock().in_flight += 1;
             let started = Instant::now();
             // After an error each partition finds its log directory offline, or its records uncommitted and syncs them itself.
             let duration = self.dir.commit_journal().unwrap_or(false).then(|| started.elapsed());
             self.end_commit(duration, &mut waiting);
             if let (Some(duration), Some(partition)) =
-                (duration, waiting.iter().find_map(|it| it.partition.upgrade()))
+                (duration, waiting.iter().find_map(|(_, it)| it.upgrade()))
             {
                 partition.shared().stats.record_fsync(self.dir.path(), duration);
             }
@@ -158,23 +144,24 @@ impl JournalSyncer {
     }
 
     /// Returns the waiting partitions, or `None` if the calling thread is not needed any more.
-    fn begin_commit(&self) -> Option<Vec<CommitWaiter>> {
+    fn begin_commit(&self) -> Option<Vec<(Round, Weak<Partition>)>> {
         let mut queue = self.queue.lock();
         queue.threads -= 1;
         self.needs_thread(&queue).then(|| {
             queue.threads += 1;
+            queue.in_flight += 1;
             let next = Vec::with_capacity(queue.partitions.len());
             std::mem::replace(&mut queue.partitions, next)
         })
     }
 
     /// Adds the partitions to `waiting` whose appends were in time for the commit, although their requests were not.
-    fn end_commit(&self, duration: Option<Duration>, waiting: &mut Vec<CommitWaiter>) {
+    fn end_commit(&self, duration: Option<Duration>, waiting: &mut Vec<(Round, Weak<Partition>)>) {
         let (mut queue, committed) = (self.queue.lock(), self.dir.committed_round());
         queue.in_flight -= 1;
         queue.commits += 1;
         queue.commit_time = (queue.commit_time * 7 + duration.unwrap_or(queue.commit_time)) / 8;
-        waiting.extend(queue.partitions.extract_if(.., |it| !it.needs_write && it.round <= committed));
+        waiting.extend(queue.partitions.extract_if(.., |(round, _)| *round <= committed));
     }
 
     pub(super) fn checkpoint_if_due(self: &Arc<Self>) {
@@ -261,9 +248,9 @@ impl JournalSyncer {
 }
 
 /// Reports a commit to its partitions, and then with one notice to each of their leaders.
-fn complete(waiting: Vec<CommitWaiter>) {
+fn complete(waiting: Vec<(Round, Weak<Partition>)>) {
     let mut leaders = SmallVec::<[_; 4]>::new();
-    for CommitWaiter { round, partition, .. } in waiting {
+    for (round, partition) in waiting {
         let notices = partition.upgrade().and_then(|partition| partition.journal_committed(round));
         let unlisted = notices.filter(|notices| !leaders.iter().any(|it| Arc::ptr_eq(it, notices)));
         leaders.extend(unlisted);

@@ -1,15 +1,13 @@
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::config::topic::Durability;
 use crate::env::Disk as _;
-use crate::env::disk::read_file;
 use crate::replica::ProduceWaitSlot;
 use crate::replica::partition::{Acks, Append};
 use crate::replica::test_cluster::{Cluster, new_partition};
 use crate::sim::disk::{Call, Fault};
 use crate::storage::dir::SYNCED_ONE_BY_ONE_MAX;
-use crate::types::{ErrorCode, Threshold};
+use crate::types::ErrorCode;
 use crate::wire::records::BatchBuilder;
 
 const NOW: i64 = 1_700_000_000_000;
@@ -17,21 +15,16 @@ const PARTITIONS: i32 = SYNCED_ONE_BY_ONE_MAX as i32 + 10;
 
 /// Appends a record to every partition of broker 1, and waits for all acknowledgements.
 async fn produce_to_all(cluster: &Cluster) {
-    assert_eq!(produce_at_once(cluster, &Vec::from_iter(0..PARTITIONS)).await, 0);
-}
-
-/// Appends a record to each of `partitions` on broker 1, and returns how many are not acknowledged.
-async fn produce_at_once(cluster: &Cluster, partitions: &[i32]) -> usize {
     let mut builder = BatchBuilder::new(0);
     builder.append(NOW, None, Some(b"value"));
     let (batch, mut slot) = (builder.finish(), ProduceWaitSlot::default());
-    for (index, partition) in partitions.iter().enumerate() {
-        let append = Append { index, ..Append::of_client(Acks::All, NOW) };
-        cluster.manager(1).partition("t", *partition).unwrap().append(&batch, &append, &mut slot).unwrap();
+    for index in 0..PARTITIONS {
+        let append = Append { index: index as usize, ..Append::of_client(Acks::All, NOW) };
+        cluster.manager(1).partition("t", index).unwrap().append(&batch, &append, &mut slot).unwrap();
     }
     let wait = slot.into_wait().unwrap();
     wait.done().await;
-    wait.failures().len()
+    assert_eq!(wait.failures(), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,49 +87,6 @@ async fn a_checkpoint_pauses_between_its_logs() {
     partition.queues().journal.checkpoint().await.unwrap();
     assert_eq!((began.elapsed().as_secs(), dir.unsynced().len()), (1, 0));
     drop((partition, dir));
-    cluster.stop().await;
-}
-
-/// A cluster whose only replica has 51 records, and shares the writes of further ones.
-async fn with_dense_appends() -> Arc<Cluster> {
-    Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
-    let cluster = Cluster::with_partition(Durability::Fsync, 1);
-    cluster.publish(&[new_partition(1, &[1])]);
-    for count in [1, 50] {
-        assert_eq!(produce_at_once(&cluster, &vec![1; count]).await, 0);
-    }
-    cluster
-}
-
-fn stored_batches(cluster: &Cluster) -> usize {
-    let bytes = read_file(&cluster.disks[&1], Path::new("/d/t-1/00000000000000000000.log"), 1 << 20).unwrap();
-    crate::wire::batch::batches(&bytes).map_while(Result::ok).count()
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_appends_of_one_commit_share_a_write_that_precedes_their_acknowledgement() {
-    let cluster = with_dense_appends().await;
-    let round = || cluster.manager(1).logs().dirs()[0].committed_round();
-    let (calls, before) = (cluster.disks[&1].calls(), round());
-    assert_eq!(produce_at_once(&cluster, &[1; 50]).await, 0);
-    assert!(cluster.disks[&1].calls() - calls < 20);
-    assert_eq!((stored_batches(&cluster), round()), (101, before + 1));
-    cluster.crash(1, true).await;
-    cluster.start(1);
-    assert_eq!(cluster.manager(1).partition("t", 1).unwrap().lock().log().log_end_offset(), 101);
-    cluster.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_shared_write_that_fails_acknowledges_none_of_its_appends() {
-    let cluster = with_dense_appends().await;
-    cluster.disks[&1].inject(Fault {
-        path_contains: ".log".to_owned(),
-        call: Call::Write,
-        after: 0,
-        times: u64::MAX,
-    });
-    assert_eq!(produce_at_once(&cluster, &[1; 50]).await, 50);
     cluster.stop().await;
 }
 

@@ -7,7 +7,6 @@
 //!    what it has synced. With `replicated` it counts with what it has appended, as in Kafka. So does a follower that reports no syncs.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::MutexGuard;
 use tokio::sync::watch;
@@ -18,7 +17,6 @@ use super::{
 };
 use crate::config::topic::Durability;
 use crate::replica::following::sync_notices::SyncNotices;
-use crate::replica::journal_syncer::CommitWaiter;
 use crate::replica::leading::leader::{Local, Rules};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
@@ -31,9 +29,6 @@ use crate::storage::producer_state::VerificationGuard;
 use crate::storage::validate::{AppendOrigin, AppendPlan, validate};
 use crate::storage::{self, AppendBy, AppendInfo, Round, StorageError, SyncDone, SyncJob, WriteMode};
 use crate::types::{ErrorCode, Ms, Offset, ProducerId};
-
-/// A roll holds a partition's lock for longer, and must not delay the commit of the other partitions.
-const SHARED_WRITE_LOCK_WAIT: Duration = Duration::from_millis(1);
 
 impl Partition {
     /// `None` if a produce has to wait in [`Partition::until_writable`]. Does not wait.
@@ -384,12 +379,9 @@ impl Partition {
 
     fn unlock_and_queue(self: &Arc<Self>, state: MutexGuard<'_, State>, request: SyncRequest) {
         match request {
-            SyncRequest::Commit(round) | SyncRequest::WriteAndCommit(round) => {
+            SyncRequest::Commit(round) => {
                 drop(state);
-                let needs_write = matches!(request, SyncRequest::WriteAndCommit(_));
-                let waiter =
-                    round.map(|round| CommitWaiter { round, partition: Arc::downgrade(self), needs_write });
-                self.queues().journal.request(waiter);
+                self.queues().journal.request(round.map(|round| (round, self)));
             }
             SyncRequest::Files => {
                 drop(state);
@@ -429,14 +421,6 @@ impl Partition {
         let outcome = self.serving_reads(&mut state, |state| state.log.end_sync(done));
         self.sync_ended.notify_all();
         self.after_sync(state, outcome).inspect(|notices| notices.flush());
-    }
-
-    /// Writes and journals the appends that share a write. Those that miss this commit are queued again when it ends. Blocks.
-    pub(in crate::replica) fn write_for_commit(self: &Arc<Self>) {
-        let Some(mut state) = self.lock.try_lock_for(SHARED_WRITE_LOCK_WAIT) else { return };
-        let durability = self.settings.load().durability;
-        let request = self.serving_reads(&mut state, |state| state.log.write_for_commit(durability));
-        self.unlock_and_queue(state, request);
     }
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.

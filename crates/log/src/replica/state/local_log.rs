@@ -29,8 +29,6 @@ pub(in crate::replica) struct LocalLog {
 pub(in crate::replica) enum SyncRequest {
     /// Wake the journal's syncer. Queue the partition for the round, which is `None` if it is queued already.
     Commit(Option<Round>),
-    /// The same, with [`LocalLog::write_for_commit`] before the commit.
-    WriteAndCommit(Option<Round>),
     /// Queue a sync of the log's own files.
     Files,
     /// Notify the journal's syncer that a sync waits for its checkpoint.
@@ -121,27 +119,10 @@ impl LocalLog {
 
     /// Requests a commit if the journal accepts all unsynced records, and otherwise a sync of the log's own files.
     pub(in crate::replica) fn request_durability(&mut self, durability: Durability) -> SyncRequest {
-        if self.needs_sync(durability)
-            && let Some(round) = self.expect_open().announce_shared_write()
-        {
-            return SyncRequest::WriteAndCommit(
-                self.schedule.request_write_and_commit(round).then_some(round),
-            );
-        }
         let is_journaled = self.needs_sync(durability) && self.expect_open().journal_tail();
         match self.get().and_then(Log::awaited_round).filter(|_| is_journaled) {
             Some(round) => SyncRequest::Commit(self.schedule.request_commit(round).then_some(round)),
             None => self.request_file_sync(),
-        }
-    }
-
-    /// Writes the appends that have waited for a commit to begin, and requests what makes them durable.
-    pub(in crate::replica) fn write_for_commit(&mut self, durability: Durability) -> SyncRequest {
-        self.schedule.begin_shared_write();
-        if self.get_mut().is_some_and(Log::end_shared_write) && self.is_dirty() {
-            self.request_durability(durability)
-        } else {
-            SyncRequest::Pending
         }
     }
 
@@ -190,8 +171,7 @@ impl LocalLog {
         self.schedule.end_commit(round);
         let log = self.get_mut()?;
         let result = log.journal_committed();
-        let has_more = log.awaited_round().is_some() || log.awaits_shared_write();
-        Some(SyncOutcome { again: result.is_ok() && has_more, result })
+        Some(SyncOutcome { again: result.is_ok() && log.awaited_round().is_some(), result })
     }
 
     /// The log's size if it is open, and else the one that was last measured.

@@ -7,8 +7,6 @@ pub(super) struct SyncSchedule {
     sync: SyncState,
     /// The last round of the journal that the partition is queued for.
     round: Option<Round>,
-    /// The last round for which it is queued with a shared write that has not begun.
-    write_round: Option<Round>,
 }
 
 /// Where the sync of the log's own files stands.
@@ -62,32 +60,8 @@ impl SyncSchedule {
         self.round.replace(round) != Some(round)
     }
 
-    /// The same with a shared write before the commit.
-    pub(super) fn request_write_and_commit(&mut self, round: Round) -> bool {
-        self.request_commit(round) | (self.write_round.replace(round) != Some(round))
-    }
-
-    pub(super) fn begin_shared_write(&mut self) {
-        self.write_round = None;
-    }
-
     /// The commit of `round` has ended, perhaps with an error.
     pub(super) fn end_commit(&mut self, round: Round) {
         self.round.take_if(|queued| *queued == round);
-        self.write_round.take_if(|queued| *queued == round);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shared_write_is_queued_although_its_commit_is_and_again_once_it_has_begun() {
-        let mut schedule = SyncSchedule::default();
-        assert!(schedule.request_commit(1) && schedule.request_write_and_commit(1));
-        assert!(!schedule.request_write_and_commit(1));
-        schedule.begin_shared_write();
-        assert!(!schedule.request_commit(1) && schedule.request_write_and_commit(1));
     }
 }

@@ -545,7 +545,7 @@ fn log_with_tail() -> (Manager, Log) {
 }
 
 #[test]
-fn a_journaled_append_is_in_its_segment_and_a_few_small_ones_begin_no_tail() {
+fn a_journaled_append_is_in_its_segment_and_only_large_ones_begin_a_tail() {
     Threshold::set_all(vec![(Threshold::DirectBlockBytes, 512)]);
     let (disk, _manager, mut log) = deferring_log();
     let stored_batches = || crate::wire::batch::batches(&segment_bytes(&disk)).map_while(Result::ok).count();

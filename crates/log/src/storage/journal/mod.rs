@@ -129,7 +129,7 @@ struct Scrub {
 struct State {
     /// Empty, or space for a frame's header and the entries of the next commit.
     buffer: AlignedBuf,
-    /// The number of appends that wait for the next commit.
+    /// The number of appends in `buffer`.
     appends: usize,
     /// The entry that is being encoded, without its batches.
     entry: Vec<u8>,
@@ -243,20 +243,6 @@ impl Journal {
         self.has_backlog.store(false, Ordering::Relaxed);
     }
 
-    fn count_append(&self, state: &mut State) {
-        state.appends += 1;
-        if state.appends >= BACKLOG_APPENDS {
-            self.has_backlog.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Counts an append whose entry is added when the next commit begins, and returns the open round.
-    pub(super) fn announce_append(&self) -> Round {
-        let state = &mut *self.state.lock();
-        self.count_append(state);
-        state.round
-    }
-
     /// True if so much waits that another commit should begin before those in flight have ended.
     pub(super) fn has_backlog(&self) -> bool {
         self.has_backlog.load(Ordering::Relaxed)
@@ -302,7 +288,10 @@ impl Journal {
         state.push_entry();
         parts.iter().for_each(|part| state.buffer.extend_from_slice(part));
         state.active.write_back.add(file, u64::from(at.position)..u64::from(at.position) + len as u64);
-        self.count_append(state);
+        state.appends += 1;
+        if state.appends >= BACKLOG_APPENDS {
+            self.has_backlog.store(true, Ordering::Relaxed);
+        }
         match state.active.logs.get_mut(tp) {
             Some(log) => {
                 debug_assert!(log.end < at.end, "{tp} was truncated without revoking its entries");

@@ -210,7 +210,7 @@ impl Log {
             self.epochs.assign(place.leader_epoch, place.base_offset);
         }
         self.offsets.extend_to(last.last_offset + 1);
-        if self.durability.appended(from, end_before) && !self.deferral.awaits_shared_write() {
+        if self.durability.appended(from, end_before) {
             self.add_to_journal(from, parts);
         }
         self.mark_unsynced(now);

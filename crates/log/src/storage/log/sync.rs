@@ -13,7 +13,7 @@ use crate::env::disk::read_exact_at;
 use crate::storage::dir::Purpose;
 use crate::storage::fault::{At, StorageError, synced, unless_full};
 use crate::storage::files::LOG;
-use crate::storage::journal::{Journal, Placement, Round};
+use crate::storage::journal::{Placement, Round};
 use crate::storage::recovery::max_timestamps;
 use crate::storage::validate::check_stored;
 use crate::types::{Ms, Offset};
@@ -175,34 +175,6 @@ impl Log {
             self.add_to_journal(from, &[IoSlice::new(&bytes)]);
         }
         self.durability.next_journal_step(end) == JournalStep::Commit
-    }
-
-    /// True if the newest appends wait for the next commit to begin. [`Log::journal_tail`] then writes and journals them together.
-    pub(crate) fn awaits_shared_write(&self) -> bool {
-        self.deferral.awaits_shared_write()
-    }
-
-    /// If the log [awaits a shared write](Log::awaits_shared_write), counts it in the journal's backlog and returns the open round.
-    /// The wait ends instead if the journal cannot take the appends, so that their sync begins at once.
-    pub(crate) fn announce_shared_write(&mut self) -> Option<Round> {
-        let (base, size) = self.segments.end_position().filter(|_| self.awaits_shared_write())?;
-        let fits = match self.durability.next_journal_step(self.offsets.end()) {
-            JournalStep::CopyFrom(from) => {
-                from.0 == base && size.saturating_sub(from.1) as usize <= self.journal_allowance()
-            }
-            JournalStep::Commit | JournalStep::Sync => false,
-        };
-        let round =
-            self.dir.log_dir().journal().filter(|it| fits && !it.is_stalled()).map(Journal::announce_append);
-        if round.is_none() {
-            self.end_shared_write();
-        }
-        round
-    }
-
-    /// Ends the wait for a shared write. Returns false if there was none.
-    pub(crate) fn end_shared_write(&mut self) -> bool {
-        self.deferral.end_shared_write()
     }
 
     /// Stops copying appends to the journal, because they no longer have to be durable. Deferred appends are written, since they may

@@ -263,18 +263,18 @@ impl Segment {
         }
     }
 
-    /// [`Segment::append`] into the segment's tail, which begins only for an append that `wants_tail`. Returns `None` if that is impossible.
+    /// [`Segment::append`] into the segment's tail, which only a large append begins. Returns `None` if that is impossible.
     pub(super) fn defer(
         &mut self,
         files: Files<'_>,
         parts: &[IoSlice<'_>],
         batches: &[BatchAt],
         index_interval: u32,
-        wants_tail: bool,
+        is_large: bool,
         now: Ms,
     ) -> Option<Result<(), StorageError>> {
         let tail = self.tail().filter(|_| self.indexes.is_some())?;
-        tail.append(u64::from(self.size), parts, wants_tail.then_some(now))?;
+        tail.append(u64::from(self.size), parts, is_large.then_some(now))?;
         self.unsynced = true;
         Some(self.note_appended(files, batches, index_interval, now))
     }

@@ -17,7 +17,7 @@ use crate::types::{Ms, Threshold};
 
 /// Fewer bytes go through the page cache.
 pub(in crate::storage) const DIRECT_BYTES_MIN: u64 = 32 << 10;
-/// A tail that no append wants is released after this time.
+/// A tail without large appends is released after this time.
 const IDLE_MS: u64 = 2000;
 
 /// See the module.
@@ -43,7 +43,7 @@ struct Tail {
     buffer: Buffer,
     /// The file has the bytes before this position.
     written: u64,
-    /// The time of the last append that wanted a tail.
+    /// The time of the last large append.
     appended_at: Ms,
     /// How far behind `written` readers have been, since the last tick and in the interval before it.
     reader_lag: [u64; 2],
@@ -96,19 +96,19 @@ impl TailedFile {
         &self.file
     }
 
-    /// Appends to the tail at `position`, which is the end of the segment. Only an append that wants a tail begins one, or keeps it from
-    /// becoming idle: `wanted_at` is its time. Returns `None` if the bytes have to be written to the file instead.
+    /// Appends to the tail at `position`, which is the end of the segment. Only a large append begins a tail, or keeps it from becoming
+    /// idle: `large_at` is its time. Returns `None` if the bytes have to be written to the file instead.
     pub(in crate::storage) fn append(
         &self,
         position: u64,
         parts: &[IoSlice<'_>],
-        wanted_at: Option<Ms>,
+        large_at: Option<Ms>,
     ) -> Option<()> {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let mut locked = self.tail.lock();
         if locked.is_none() {
             drop(locked);
-            self.begin(position, wanted_at?)?;
+            self.begin(position, large_at?)?;
             locked = self.tail.lock();
         }
         let tail = locked.as_mut().filter(|tail| !tail.awaits_space)?;
@@ -119,7 +119,7 @@ impl TailedFile {
             self.pool.take(needed)
         })?;
         parts.iter().for_each(|part| tail.buffer.extend(part, &mut spare));
-        tail.appended_at = wanted_at.unwrap_or(tail.appended_at);
+        tail.appended_at = large_at.unwrap_or(tail.appended_at);
         Some(())
     }
 

@@ -58,7 +58,6 @@ pub(in crate::sim) fn tail_thresholds(seed: u64) -> Vec<(Threshold, u16)> {
     let choices = [
         (Threshold::DirectBlockBytes, [512, 512]),
         (Threshold::TailChunkBytes, [512, 1024]),
-        // Only appends below this threshold share their writes.
         (Threshold::DirectWriteBytes, [if seed < 900_000 { 0 } else { 2000 }, 100]),
         (Threshold::AppendsBeforeTail, [0, 1]),
     ];

@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use super::partition_dir::PartitionDir;
 use crate::storage::LogConfig;
 use crate::storage::fault::StorageError;
-use crate::storage::journal::{Journal, Round};
+use crate::storage::journal::Journal;
 use crate::storage::segment::{BatchAt, Segment};
 use crate::storage::tail::DIRECT_BYTES_MIN;
 use crate::types::{Ms, Threshold, WriteBug};
@@ -18,10 +18,6 @@ const PAUSE_MS: u64 = 1000;
 /// After an append that could not be deferred, so many large ones are written at once. Producers with acks=1 and acks=all would otherwise
 /// begin and end the tail all the time.
 const BACKOFF_APPENDS: u16 = 256;
-/// The copies that a longer append needs to share a write cost more than its own system call.
-const SHARED_APPEND_BYTES_MAX: u64 = 4096;
-/// Small appends share their writes while [`Deferral::density`] is above this.
-const DENSE_ABOVE: u16 = 32;
 
 /// When an append has to reach the kernel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -36,38 +32,14 @@ pub enum WriteMode {
 #[derive(Default)]
 pub(in crate::storage::log) struct Deferral {
     mode: WriteMode,
-    /// How many large or dense appends are written at once before one may begin a tail.
+    /// How many large appends are written at once before one may begin a tail.
     countdown: u16,
-    /// The time of the last such append.
+    /// The time of the last large append.
     appended_at: Ms,
-    /// The low bits of the journal's round at the last small append. Every idle log has this struct.
-    round: u16,
-    /// Rises while the log has more than three small appends for every two of its commits, and falls otherwise.
-    density: u16,
-    /// Whether the last append waits in the tail for the next commit to begin, to share a write and a journal entry with later ones.
-    awaits_shared_write: bool,
 }
 
 impl Deferral {
-    /// Counts a small append, and returns true if further ones are likely to follow before the next commit.
-    fn is_dense(&mut self, round: Round) -> bool {
-        self.density = if std::mem::replace(&mut self.round, round as u16) == round as u16 {
-            (self.density + 2).min(2 * DENSE_ABOVE)
-        } else {
-            self.density.saturating_sub(1)
-        };
-        self.density > Threshold::AppendsBeforeTail.or(DENSE_ABOVE)
-    }
-
-    pub(in crate::storage::log) fn awaits_shared_write(&self) -> bool {
-        self.awaits_shared_write
-    }
-
-    pub(in crate::storage::log) fn end_shared_write(&mut self) -> bool {
-        std::mem::take(&mut self.awaits_shared_write)
-    }
-
-    /// Counts a large or dense append, and returns true if it may begin a tail.
+    /// Counts a large append, and returns true if it may begin a tail.
     fn admit(&mut self, now: Ms) -> bool {
         if std::mem::replace(&mut self.appended_at, now).abs_diff(now) >= PAUSE_MS {
             self.countdown = self.countdown.max(Threshold::AppendsBeforeTail.or(BUSY_APPENDS));
@@ -106,22 +78,18 @@ impl Deferral {
             Some(journal) if !config.preallocate && !dir.log_dir().is_full() => {
                 let bytes: u64 = places.iter().map(|place| u64::from(place.bytes)).sum();
                 let large_from = DIRECT_BYTES_MIN.max(u64::from(journal.append_bytes_max()) + 1);
-                let is_large = bytes >= Threshold::DirectWriteBytes.or(large_from);
-                let is_dense =
-                    !is_large && bytes <= SHARED_APPEND_BYTES_MAX && self.is_dense(journal.round());
-                let wants_tail = (is_large || is_dense) && self.admit(now);
-                if wants_tail {
+                let is_large = bytes >= Threshold::DirectWriteBytes.or(large_from) && self.admit(now);
+                if is_large {
                     active.allow_tail(journal.tails());
                 }
-                match active.defer(files, parts, places, interval, wants_tail, now) {
-                    Some(deferred) => return deferred.map(|()| self.awaits_shared_write = is_dense),
-                    None if wants_tail => self.back_off(),
+                match active.defer(files, parts, places, interval, is_large, now) {
+                    Some(deferred) => return deferred,
+                    None if is_large => self.back_off(),
                     None => {}
                 }
             }
             _ => {}
         }
-        // After a failure the earlier appends still wait.
-        active.append(files, parts, places, interval, now).map(|()| self.awaits_shared_write = false)
+        active.append(files, parts, places, interval, now)
     }
 }
