@@ -315,11 +315,15 @@ impl Cluster {
 
     /// Starts a node without a vote, which is told of one controller only.
     async fn observe(&mut self, id: NodeId, directory: u128) {
+        let bootstrap = vec![("host1".to_owned(), PORTS + 1), ("host2".to_owned(), PORTS + 2)];
+        self.observe_from(id, directory, bootstrap).await;
+    }
+
+    async fn observe_from(&mut self, id: NodeId, directory: u128, bootstrap: Vec<(String, u16)>) {
         let directory = Uuid::from_u128(directory);
         self.machines.entry(id).or_insert_with(|| Machine::new(directory));
         let env = self.env(id);
         let config = QuorumConfig { voters: BTreeMap::new(), ..self.config(id) };
-        let bootstrap = vec![("host1".to_owned(), PORTS + 1), ("host2".to_owned(), PORTS + 2)];
         let quorum = Quorum::observe(&env, config, bootstrap, Publisher::new()).await.unwrap();
         self.machines.get_mut(&id).unwrap().running = Some((env, quorum));
     }
@@ -1112,11 +1116,7 @@ fn an_observer_keeps_to_its_bootstrap_listener_of_the_leader() {
         let listener = env.net.listen("", other_port).await.unwrap();
         env.tasks.spawn("listener", serve(listener, env.tasks.clone(), move |it| answer(quorum.clone(), it)));
         for (id, host, expected) in [(7, "host1", other_port), (8, "all-controllers", PORTS + 1)] {
-            cluster.machines.insert(id, Machine::new(Uuid::from_u128(id as u128)));
-            let (env, config) = (cluster.env(id), to_be_added(&cluster, id));
-            let bootstrap = vec![(host.to_owned(), other_port)];
-            let observer = Quorum::observe(&env, config, bootstrap, Publisher::new()).await.unwrap();
-            cluster.machines.get_mut(&id).unwrap().running = Some((env, observer));
+            cluster.observe_from(id, id as u128, vec![(host.to_owned(), other_port)]).await;
             let last = cluster.propose(leader, 5).await;
             cluster.wait_for(&[id], last).await;
             assert_eq!(cluster.quorum(id).leader_endpoint(), Some((leader, "host1".into(), expected)));

@@ -118,7 +118,7 @@ fn entries_are_kept_behind_a_snapshot_where_only_the_log_names_the_voters() {
             cluster.quorum(1).add_voter(id, voter.clone(), Instant::now() + PATIENCE).await.unwrap();
             cluster.voters.insert(id, voter);
         }
-        // The configuration of the first names it alone, that of the others nobody.
+        // Node 1 is configured as the only voter, and the other nodes with no voters.
         let mut leader = 1;
         loop {
             let last = cluster.propose(leader, 30).await;
