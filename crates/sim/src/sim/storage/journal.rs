@@ -58,6 +58,7 @@ pub(in crate::sim) fn tail_thresholds(seed: u64) -> Vec<(Threshold, u16)> {
     let choices = [
         (Threshold::DirectBlockBytes, [512, 512]),
         (Threshold::TailChunkBytes, [512, 1024]),
+        // 2000 mixes small appends with those that begin a tail. Tests pin earlier seeds for their schedules.
         (Threshold::DirectWriteBytes, [if seed < 900_000 { 0 } else { 2000 }, 100]),
         (Threshold::AppendsBeforeTail, [0, 1]),
     ];
