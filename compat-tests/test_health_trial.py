@@ -83,6 +83,29 @@ def test_an_address_that_leads_to_another_broker_or_nowhere_is_a_problem(ends):
     until_shown(first, "TRIAL_FAILED", "broker 2: Connecting.*leads to another broker")
 
 
+def test_a_broker_that_is_decommissioned_during_the_check_is_not_unreachable(new_cluster):
+    node = new_cluster("trial-decommission", nodes=4, controllers=1).node(1)
+    cli, gate, requests = Cli("-b", node.bootstrap), Gate(), []
+
+    def registered():
+        return [it["id"] for it in json.loads(cli.run("cluster", "describe", "--json").stdout)["brokers"]]
+
+    def decommission_after_the_list_of_brokers(api):
+        requests.append(api)
+        if requests[-2:] == [wire.DESCRIBE_CLUSTER, wire.METADATA] and 4 in registered():
+            cli.run("cluster", "decommission", "4", "--yes")
+            until("broker 4 is unregistered", lambda: 4 not in registered())
+
+    until("the cluster is healthy", lambda: health(cli)[0] == "healthy")
+    gate.target_port, gate.before_request = node.port, decommission_after_the_list_of_brokers
+    gate.open()
+    try:
+        status, found = health(Cli("-b", f"127.0.0.1:{gate.port}"))
+    finally:
+        gate.close()
+    assert (status, registered()) == ("healthy", [1, 2, 3]), found
+
+
 @pytest.mark.parametrize("inside", ["closed", "the controller's"])
 def test_a_port_that_is_mapped_from_outside_is_unknown_and_the_trial_still_runs(new_broker, inside):
     node = new_broker("trial-mapped", {"transaction.state.log.replication.factor": 2}, start=False)

@@ -3,6 +3,7 @@ import contextlib
 import select
 import socket
 import threading
+from collections.abc import Callable
 
 from .broker import free_port
 
@@ -14,6 +15,8 @@ class Gate:
         self.port, self.target_port = free_port(), free_port()
         # A request with this API key closes its connection, and is not forwarded.
         self.dropped_api: int | None = None
+        # It gets the API key of each request, which is forwarded when it returns.
+        self.before_request: Callable[[int], None] = lambda _: None
         self._closing = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -47,8 +50,10 @@ class Gate:
                 for source in self._readable(list(peers)):
                     if not (data := source.recv(1 << 16)):
                         return
-                    if source is client and int.from_bytes(data[4:6], "big") == self.dropped_api:
-                        return
+                    if source is client:
+                        if (api := int.from_bytes(data[4:6], "big")) == self.dropped_api:
+                            return
+                        self.before_request(api)
                     peers[source].sendall(data)
 
     @staticmethod

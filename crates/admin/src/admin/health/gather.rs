@@ -26,9 +26,7 @@ const LOST_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
     let mut failed_checks = Vec::new();
     let reading = async {
-        let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
-        // This stores the brokers' addresses, which each check would otherwise request.
-        client.metadata(Some(&[])).await?;
+        let nodes = registered_brokers(client).await?;
         let report = NodeReport::of(&query(client, Target::Any, &ReportQuery::Metadata).await?);
         let metadata = match report.and_then(|report| report.metadata) {
             Some(metadata) => metadata,
@@ -54,6 +52,17 @@ pub async fn diagnose(client: &AdminClient) -> Result<Diagnosis, AdminError> {
         Err(error) => diagnosis.add(Code::Incomplete, format!("warnings: {error}")),
     }
     Ok(diagnosis)
+}
+
+/// Also stores the brokers' addresses in the client, which each check would otherwise request.
+async fn registered_brokers(client: &AdminClient) -> Result<Vec<ClusterNode>, AdminError> {
+    let nodes = cluster::describe(client, EndpointType::Broker).await?.nodes;
+    let online = client.broker_ids().await?;
+    if nodes.iter().all(|node| node.is_fenced || online.contains(&node.id)) {
+        return Ok(nodes);
+    }
+    // A broker that was unregistered between the two requests has no address, and would count as unreachable.
+    Ok(cluster::describe(client, EndpointType::Broker).await?.nodes)
 }
 
 /// A broker runs the probes, because clients usually cannot reach the controller listeners. Kafka and older releases return no report.
