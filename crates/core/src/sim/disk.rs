@@ -122,7 +122,15 @@ impl FileNode {
 
     /// Marks the dirty sectors clean without writing them. The length is metadata, which the next journal commit still writes.
     fn fail_write_back(&mut self) {
-        for sector in self.pending.iter().flat_map(sectors).map(|(at, _)| at / SECTOR_BYTES) {
+        let mut dirty = BTreeSet::new();
+        for op in &self.pending {
+            match op {
+                FileOp::Write { .. } => dirty.extend(sectors(op).map(|(at, _)| at / SECTOR_BYTES)),
+                // A truncation discards the dirty pages beyond the new length.
+                FileOp::SetLen(len) => dirty.retain(|sector| sector * SECTOR_BYTES < *len),
+            }
+        }
+        for sector in dirty {
             self.lost.insert(sector);
             let stored = self.durable.get(sector * SECTOR_BYTES..).unwrap_or_default();
             if stored.iter().take(SECTOR_BYTES).all(|byte| *byte == 0) {

@@ -178,6 +178,22 @@ fn sectors_of_a_failed_sync_are_readable_after_a_restart_and_durable_only_if_rew
 }
 
 #[test]
+fn a_failed_sync_does_not_affect_sectors_that_were_truncated_before_it() {
+    let disk = SimDisk::new();
+    let file = disk.open(path("/f"), OpenMode::CreateNew).unwrap();
+    disk.settle();
+    file.write_at(0, &[IoSlice::new(&[1; 2048])]).unwrap();
+    file.set_len(600).unwrap();
+    disk.inject(Fault { path_contains: "/f".into(), call: Call::Sync, after: 0, times: 1 });
+    assert!(file.sync().is_err());
+    file.write_at(600, &[IoSlice::new(&[2; 1448])]).unwrap();
+    file.sync().unwrap();
+    disk.crash(&mut Rng::new(1));
+    // The truncation leaves the first two sectors dirty, so the failed sync loses them.
+    assert_eq!(read_file(&disk, path("/f"), 2048).unwrap(), [[0; 1024], [2; 1024]].concat());
+}
+
+#[test]
 fn one_lock_until_the_process_dies() {
     let disk = SimDisk::new();
     let held = disk.lock(path("/.lock")).unwrap();
