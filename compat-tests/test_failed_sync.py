@@ -64,11 +64,18 @@ def records(node: Broker) -> list[tuple[str, int]]:
     return [(value[:5], len(value)) for value in ottla(node, "consume", "orders", "--from-beginning", "-e").split()]
 
 
+def is_first_record_checkpointed(disk: ThinDisk) -> bool:
+    recovery_points = [disk.path / "recovery-point-offset-checkpoint", disk.path / "recovery-point-recent"]
+    return (disk.path / "log-start-offset-checkpoint").exists() and any(it.exists() and "orders 0 1" in it.read_text() for it in recovery_points)
+
+
 def test_a_segment(disk: ThinDisk, ends: Ends, tmp_path: Path) -> None:
     node = ends(Broker("failed-sync-segment", {"log.dirs": disk.path, "metadata.log.dir": "metadata", **NO_CHECKPOINTS}))
     node.start()
     create(node, "orders", 1)
     write_to_each(node, "orders", 1, b"first")
+    # A checkpoint that meets the exhausted pool releases blocks of the reserve, in which the segment's sync would succeed.
+    until("the checkpoints are written", lambda: is_first_record_checkpointed(disk))
     disk.exhaust_pool()
     # It is too large for the journal.
     (tmp_path / "record").write_text("large" * 40_000 + "\n")
