@@ -1,12 +1,14 @@
 """Three client libraries use the fixtures, as a user's tests do."""
 import asyncio
 import contextlib
+import time
 
 import aiokafka
 import aiokafka.helpers
 import confluent_kafka
 import kafka
 import pytest
+from confluent_kafka.admin import AdminClient
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
@@ -125,12 +127,23 @@ def test_only_a_committed_transaction_is_read(library, kafka_broker):
     assert client.consume_one() == b"committed"
 
 
+def wait_until_unlisted(cluster, killed):
+    deadline = time.monotonic() + TIMEOUT_S
+    for address in (node.address for node in cluster.nodes.values() if node.id != killed):
+        while killed in AdminClient({"bootstrap.servers": address}).list_topics(timeout=TIMEOUT_S).brokers:
+            assert time.monotonic() < deadline, f"{address} still lists broker {killed}"
+            time.sleep(0.1)
+
+
 def test_records_survive_a_killed_leader(library, kafka_cluster):
     client = library(kafka_cluster)
     client.produce(b"before")
     killed = kafka_cluster.leader("orders")
     kafka_cluster.kill(killed)
     assert kafka_cluster.leader("orders") != killed
+    if library is KafkaPython:
+        # Its consumer raises KafkaConnectionError if FindCoordinator and the next Metadata request both go to the killed broker.
+        wait_until_unlisted(kafka_cluster, killed)
     assert client.consume_one() == b"before"
     client.produce(b"after")
     assert client.consume_one() == b"after"
