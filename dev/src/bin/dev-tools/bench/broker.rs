@@ -94,9 +94,19 @@ fn free_port(from: u16) -> io::Result<u16> {
 }
 
 /// A client port and a controller port for each node.
-fn free_port_pairs(mut from: u16, nodes: u16) -> io::Result<Vec<(u16, u16)>> {
-    let mut next = || free_port(from).inspect(|port| from = port + 1);
-    (0..nodes).map(|_| Ok((next()?, next()?))).collect()
+fn loopback_endpoints(mut from: u16, nodes: u16) -> io::Result<Vec<Endpoints>> {
+    let mut next = || {
+        let port = free_port(from).inspect(|port| from = port + 1)?;
+        io::Result::Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+    };
+    (0..nodes).map(|_| Ok(Endpoints { broker: next()?, controller: next()? })).collect()
+}
+
+/// The addresses of a node's two listeners.
+#[derive(Clone, Copy)]
+pub(crate) struct Endpoints {
+    pub(crate) broker: SocketAddr,
+    pub(crate) controller: SocketAddr,
 }
 
 /// One node, which is a broker and may be a controller.
@@ -105,7 +115,7 @@ pub(crate) struct Broker {
     pub(crate) cluster_id: &'static str,
     kind: Kind,
     dir: PathBuf,
-    port: u16,
+    address: SocketAddr,
     class_path: String,
     ottla_binary: PathBuf,
     sync_delay: Option<SyncDelay>,
@@ -115,16 +125,16 @@ pub(crate) struct Broker {
 impl Broker {
     /// An empty directory with its properties, formatted where that is a step of its own; nothing runs yet.
     pub(crate) fn prepare(kind: Kind, site: &Site, properties: &[(&str, &str)]) -> io::Result<Broker> {
-        Broker::prepare_node(kind, site, properties, 1, &free_port_pairs(site.port, 1)?, 1)
+        Broker::prepare_node(kind, site, properties, 1, &loopback_endpoints(site.port, 1)?, 1)
     }
 
-    /// Prepares node `id` of a cluster whose nodes have these client and controller ports. The first `voters` nodes are controllers.
-    fn prepare_node(
+    /// Prepares node `id` of a cluster whose nodes have these endpoints. The first `voters` nodes are controllers.
+    pub(crate) fn prepare_node(
         kind: Kind,
         site: &Site,
         properties: &[(&str, &str)],
         id: usize,
-        ports: &[(u16, u16)],
+        endpoints: &[Endpoints],
         voters: usize,
     ) -> io::Result<Broker> {
         let dir = site.dir.join(format!("{}-{}-{id}", kind.name(), std::process::id()));
@@ -132,20 +142,19 @@ impl Broker {
             std::fs::remove_dir_all(&dir)?;
         }
         std::fs::create_dir_all(&dir)?;
-        let (port, controller) = ports[id - 1];
+        let Endpoints { broker: address, controller } = endpoints[id - 1];
         let (roles, controller_listener) = match id <= voters {
-            true => ("broker,controller", format!(",CONTROLLER://127.0.0.1:{controller}")),
+            true => ("broker,controller", format!(",CONTROLLER://{controller}")),
             false => ("broker", String::new()),
         };
-        let voters =
-            (1..=voters).zip(ports).map(|(id, (_, controller))| format!("{id}@127.0.0.1:{controller}"));
+        let voters = (1..=voters).zip(endpoints).map(|(id, node)| format!("{id}@{}", node.controller));
         let voters = voters.collect::<Vec<_>>().join(",");
         let mut text = format!(
             "process.roles={roles}\n\
              node.id={id}\n\
              controller.quorum.voters={voters}\n\
-             listeners=PLAINTEXT://127.0.0.1:{port}{controller_listener}\n\
-             advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n\
+             listeners=PLAINTEXT://{address}{controller_listener}\n\
+             advertised.listeners=PLAINTEXT://{address}\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              controller.listener.names=CONTROLLER\n\
              inter.broker.listener.name=PLAINTEXT\n\
@@ -174,7 +183,7 @@ impl Broker {
             cluster_id: CLUSTER_ID,
             kind,
             dir,
-            port,
+            address,
             class_path: site.class_path.clone(),
             ottla_binary: site
                 .baseline
@@ -229,8 +238,10 @@ impl Broker {
         voters: usize,
         properties: &[(&str, &str)],
     ) -> io::Result<Vec<Broker>> {
-        let ports = free_port_pairs(site.port, nodes)?;
-        (1..=ports.len()).map(|id| Broker::prepare_node(kind, site, properties, id, &ports, voters)).collect()
+        let endpoints = loopback_endpoints(site.port, nodes)?;
+        (1..=endpoints.len())
+            .map(|id| Broker::prepare_node(kind, site, properties, id, &endpoints, voters))
+            .collect()
     }
 
     /// Starts prepared nodes, and waits until each responds.
@@ -317,8 +328,16 @@ impl Broker {
         }
     }
 
+    /// Fails with the end of the log if the process has exited.
+    pub(crate) fn check_running(&mut self) -> io::Result<()> {
+        match self.process.as_mut().map(Child::try_wait).transpose()?.flatten() {
+            Some(status) => Err(self.failure(&format!("the node at {} exited: {status}", self.address))),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
+        self.address
     }
 
     /// The process's id; 0 if it does not run.
