@@ -34,8 +34,8 @@ impl Build {
     /// Returns the build that `cargo dev bench` needs for these arguments. `has_binary` is true if `OTTLA_BIN` names the broker.
     pub(crate) fn for_bench(args: &Args, has_binary: bool) -> Build {
         let has = |word: &str| args.arguments.iter().any(|argument| argument == word);
-        // `scale` and `balance` generate little load, so any build can measure a given binary.
-        let needs_no_release = ((has("scale") || has("balance")) && has_binary)
+        // `scale`, `balance` and `sites` generate little load, so any build can measure a given binary.
+        let needs_no_release = (["scale", "balance", "sites"].into_iter().any(has) && has_binary)
             || ["chart", "--help", "-h"].into_iter().any(has);
         if args.arguments.is_empty() || needs_no_release {
             Build::Test
@@ -89,6 +89,7 @@ mod tests {
         assert_eq!(["--runs 3 fetch", "headline", "scale"].map(build), [Build::Release; 3]);
         assert_eq!(Build::for_bench(&args("scale"), true), Build::Test);
         assert_eq!(Build::for_bench(&args("balance"), true), Build::Test);
+        assert_eq!(Build::for_bench(&args("sites --parts bulk"), true), Build::Test);
         assert_eq!(Build::for_bench(&args("fetch"), true), Build::Release);
     }
 }

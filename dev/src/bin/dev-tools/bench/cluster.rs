@@ -161,6 +161,6 @@ fn produce(leader: &Broker, partitions: &[i32]) -> io::Result<Vec<i32>> {
     Ok(results.filter(|it| it.error_code == 0).map(|it| it.index).collect())
 }
 
-fn require(holds: bool, problem: &str) -> io::Result<()> {
+pub(super) fn require(holds: bool, problem: &str) -> io::Result<()> {
     if holds { Ok(()) } else { Err(io::Error::other(problem)) }
 }

@@ -24,6 +24,7 @@ mod published;
 mod report;
 mod scale;
 mod scenario;
+mod sites;
 mod sync_delay;
 
 use std::io;
@@ -52,7 +53,7 @@ const PORT: u16 = 28_092;
 /// Options of `cargo dev bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `balance` (a broker joins), `backup` (against a mirror), `curve` (latency against the rate), `headline` (ratios to Kafka) or `chart`; none prints a list
+    /// Scenarios, `all`, `parts` (instruction counts), `scale` (large clusters), `sites` (one cluster across three sites), `balance` (a broker joins), `backup` (against a mirror), `curve` (latency against the rate), `headline` (ratios to Kafka) or `chart`; none prints a list
     scenarios: Vec<String>,
     /// Runs the same work in turns on Apache Kafka, on ottla in `replicated` mode or on both, and prints ratios
     #[arg(long, value_delimiter = ',', value_parser = ["kafka", "replicated"])]
@@ -98,6 +99,8 @@ pub(crate) struct Args {
     /// scale: the cluster sizes
     #[arg(long, value_delimiter = ',', default_value = "10,30,100", value_parser = clap::value_parser!(u16).range(4..=1000))]
     brokers: Vec<u16>,
+    #[command(flatten)]
+    sites: Box<sites::SitesOptions>,
     /// parts: fails when a count is above the committed one
     #[arg(long)]
     check: bool,
@@ -151,7 +154,7 @@ impl Args {
         })
     }
 
-    fn cx<'a>(&self, kind: Kind, site: &'a Site) -> Cx<'a> {
+    fn cx<'a>(&'a self, kind: Kind, site: &'a Site) -> Cx<'a> {
         let window = self.seconds.map(Duration::from_secs_f64);
         Cx {
             kind,
@@ -160,6 +163,7 @@ impl Args {
             window,
             gigabytes: self.gigabytes,
             overrides: *self.overrides,
+            sites: &self.sites,
             quick: self.quick,
         }
     }
@@ -184,10 +188,11 @@ pub(crate) fn run(args: &Args) -> bool {
         [only] if only == "parts" => parts::run(args.check, args.update),
         [only] if only == "headline" => headline::measure(args),
         [only] if only == "scale" => scale::run(args),
+        [only] if only == "sites" => sites::run(args),
         [only] if only == "balance" => balance::run(args),
         [only] if only == "backup" => backup::run(args),
         [only] if only == "chart" => redraw(),
-        _ => scenarios(args),
+        names => chosen(names).and_then(|chosen| scenarios(args, &chosen)),
     };
     done.unwrap_or_else(|error| {
         println!("{error}");
@@ -209,6 +214,7 @@ fn list() {
         println!("{:18} {}", scenario.name, scenario.about);
     }
     println!("{:18} idle CPU, first write and failover with 10, 30 and 100 brokers", "scale");
+    println!("{:18} {}", sites::SCENARIO.name, sites::SCENARIO.about);
     println!("{:18} evenness, bytes moved and latency when a fourth broker joins under load", "balance");
     println!("{:18} the rates of a backup and a restore against a mirror's, and their memory", "backup");
     println!("{:18} instructions that hot parts take, under callgrind", "parts");
@@ -260,6 +266,9 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
         "sync_delay_ms": args.sync_delay_ms,
         "ottla": says(broker::ottla_binary(), "--version"),
     });
+    if args.scenarios == [sites::SCENARIO.name] {
+        about["sites"] = json!(args.sites);
+    }
     if kinds.contains(&Kind::Kafka) {
         about["java"] = json!(says(broker::java(), "--version"));
     }
@@ -269,8 +278,7 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
     about
 }
 
-fn scenarios(args: &Args) -> io::Result<bool> {
-    let chosen = chosen(&args.scenarios)?;
+fn scenarios(args: &Args, chosen: &[&Scenario]) -> io::Result<bool> {
     let kinds = args.kinds();
     let site = args.site(kinds.contains(&Kind::Kafka))?;
     let about = about(args, args.warmup(), &kinds);

@@ -26,13 +26,14 @@ use super::load::produce::{Node, Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
 use super::measure::{Histogram, Usage, Window};
 use super::overrides::Overrides;
+use super::sites::SitesOptions;
 
 /// Named numbers of one run, in the order they are shown.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics(pub(crate) Vec<(&'static str, f64)>);
 
 impl Metrics {
-    fn put(&mut self, name: &'static str, value: f64) -> &mut Metrics {
+    pub(super) fn put(&mut self, name: &'static str, value: f64) -> &mut Metrics {
         self.0.push((name, value));
         self
     }
@@ -42,7 +43,7 @@ impl Metrics {
     }
 
     /// Who used the machine, and whether that was too much of others.
-    fn usage(&mut self, usage: &Usage) -> &mut Metrics {
+    pub(super) fn usage(&mut self, usage: &Usage) -> &mut Metrics {
         self.put("wall_s", usage.wall_s)
             .put("broker_cpu_s", usage.broker_s)
             .put("client_cpu_s", usage.client_s)
@@ -76,6 +77,7 @@ pub(crate) struct Cx<'a> {
     /// Gigabytes of data, where the command line says so.
     pub(crate) gigabytes: Option<f64>,
     pub(crate) overrides: Overrides,
+    pub(crate) sites: &'a SitesOptions,
     /// Little of everything: to see that it works.
     pub(crate) quick: bool,
 }
@@ -109,7 +111,7 @@ impl Cx<'_> {
         }
     }
 
-    fn window(&self, usual: u64) -> Duration {
+    pub(super) fn window(&self, usual: u64) -> Duration {
         self.window.unwrap_or(Duration::from_secs(if self.quick { 2 } else { usual }))
     }
 

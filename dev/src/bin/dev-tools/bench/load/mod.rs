@@ -26,7 +26,7 @@ fn joined<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
     thread.join().unwrap_or_else(|_| Err(wrong("a thread of the load panicked")))
 }
 
-fn sleep_until(when: Instant) {
+pub(super) fn sleep_until(when: Instant) {
     let left = when.saturating_duration_since(Instant::now());
     if left > Duration::ZERO {
         std::thread::sleep(left);
@@ -34,7 +34,7 @@ fn sleep_until(when: Instant) {
 }
 
 /// Lets timers of this thread, and of those it starts, fire on time: 50 us late is the kernel's default.
-fn fire_on_time() {
+pub(super) fn fire_on_time() {
     let slack = std::num::NonZeroU64::new(1);
     let _ = rustix::thread::set_current_timer_slack(slack); // Late timers are measured and shown.
 }

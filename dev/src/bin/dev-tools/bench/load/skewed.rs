@@ -153,7 +153,7 @@ fn value(number: usize, bytes: usize) -> Vec<u8> {
 }
 
 /// The value at each offset of a fetch response.
-fn values(bytes: &[u8]) -> io::Result<BTreeMap<i64, Vec<u8>>> {
+pub(crate) fn values(bytes: &[u8]) -> io::Result<BTreeMap<i64, Vec<u8>>> {
     let mut values = BTreeMap::new();
     for batch in batches(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Truncated { .. }))) {
         let batch = batch.map_err(io::Error::other)?;
