@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::On;
 use super::RateLimit;
 use super::answer_budget::AnswerBudget;
-use super::data::RefusedBatches;
+use super::data::{RefusedBatches, StreamConnection};
 use super::freshness::MetadataSeen;
 use super::groups::UnmadeTopics;
 use super::large_requests::LargeRequests;
@@ -123,6 +123,9 @@ pub struct ConnectionInfo {
     pub(crate) holds_scarce_memory: AtomicBool,
     /// True if the last fetch came from another node.
     pub(super) fetches_as_follower: AtomicBool,
+    pub(crate) fetch_stream: StreamConnection,
+    /// True once a produce has been forwarded to the source of a mirror.
+    pub(crate) forwards_produces: AtomicBool,
     /// Produces that its client has to repeat.
     pub(super) refused_batches: Mutex<RefusedBatches>,
     /// Bytes decompressed on a socket thread since the connection last yielded for that reason.
@@ -172,6 +175,8 @@ impl ConnectionInfo {
             throttling: Throttling::default(),
             stats: None,
             fetches_as_follower: AtomicBool::new(false),
+            fetch_stream: StreamConnection::default(),
+            forwards_produces: AtomicBool::new(false),
             refused_batches: Mutex::default(),
             decompressed_bytes: AtomicUsize::new(0),
             is_joining_group: AtomicBool::new(false),

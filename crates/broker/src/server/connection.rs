@@ -2,7 +2,9 @@
 //!
 //! Kafka handles one request of a connection at a time. We keep that, with one exception that changes nothing a client
 //! can see: produces that wait for the disk or for followers overlap, as long as only produces are waiting. Their appends
-//! happen in the order of arrival and their answers leave in it.
+//! happen in the order of arrival and their answers leave in it. [`ProduceWindow`] limits their bytes.
+//!
+//! A follower's stream is the only case in which a request has several responses, or none: see `api::data::fetch_stream`.
 //!
 //! A request that was read in full gets its response, even if the client then closes its sending side or sends garbage; see
 //! [`closing`]. While a request waits for what may never come (new records, the other members of a group), the socket is watched:
@@ -27,6 +29,7 @@ use super::handshake::{self, Handshake};
 use super::inbox::Inbox;
 use super::limits::Place;
 use super::memory::{LARGE_CLIENT_BYTES_MIN, RequestClass, RequestMemory, RequestPermit};
+use super::produce_window::ProduceWindow;
 use super::response::{Outbox, Progress};
 use super::timing::{RequestTimes, Timing};
 use crate::api::data::{Fetch, Produce};
@@ -36,12 +39,13 @@ use crate::api::{
 };
 use crate::env::signal::SignalWatch;
 use crate::env::{Conn, Signal, Tasks};
+use crate::replica::Delivery;
 use crate::types::Threshold;
 
 /// How many produces of one connection may wait at a time.
 const WAITING_MAX: usize = 64;
-/// No further one begins while those that wait had so many bytes: each may name thousands of partitions, of which its answer tells.
-const WAITING_BYTES_MAX: usize = 16 << 20;
+/// A node that shuts down waits this long for a producer to read its last responses.
+const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);
 /// After so many bytes of requests, and of what was made to answer them, it is another connection's turn. Among clients that produce as fast
 /// as they can, the 99th percentile of an answer's time was almost twice as long with turns of 256 KiB, and eight times as long without any.
 const TURN_BYTES: usize = 32 * 1024;
@@ -73,6 +77,8 @@ struct Waiting {
     wait: Wait,
     request: RequestInfo,
     memory: Option<RequestPermit>,
+    /// Set for a produce that the [`ProduceWindow`] times.
+    delivery: Option<Delivery>,
 }
 
 #[derive(Clone, Copy)]
@@ -118,6 +124,7 @@ struct Connection {
     /// A request that may not begin yet.
     held: Option<Bytes>,
     waiting: VecDeque<Waiting>,
+    produce_window: ProduceWindow,
     appending: Option<Appending>,
     outbox: Outbox,
     /// Bytes of the requests that were begun in this turn, and of the answers that were made.
@@ -133,6 +140,8 @@ struct Connection {
     half_closed: Option<HalfClosed>,
     /// Whether there are responses that a reset could destroy.
     has_responded: bool,
+    /// Whether the last response was to a produce, whose client would write its records again if it were lost.
+    has_acknowledged: bool,
     /// Set until the client of a SASL listener has authenticated.
     handshake: Option<Handshake>,
     /// [`Conn::peer_identifier`], until a request has shown whether the peer is a node.
@@ -185,6 +194,7 @@ pub(super) async fn serve_secured(
         identify,
         held: None,
         waiting: VecDeque::new(),
+        produce_window: ProduceWindow::default(),
         appending: None,
         outbox: Outbox::new(&settings.memory.responses),
         turn: 0,
@@ -195,6 +205,7 @@ pub(super) async fn serve_secured(
         stopping: false,
         half_closed: None,
         has_responded: false,
+        has_acknowledged: false,
         settings,
     };
     if let Err(ending) = connection.run().await {
@@ -276,6 +287,9 @@ impl Connection {
                     }
                 }
             }
+            if self.is_drained() && self.continue_stream()? {
+                continue;
+            }
             if self.stopping && self.is_drained() {
                 self.linger().await;
                 return Ok(());
@@ -331,11 +345,32 @@ impl Connection {
             Ok(_) => {
                 self.touch();
                 self.time(Timing::received);
+                self.info.fetch_stream.set_has_input(true);
             }
             Err(e) if is_transient(&e) => {}
             Err(e) => return Err(e.into()),
         }
         Ok(())
+    }
+
+    /// Starts the next response of a follower's stream, if one is due. Returns false if there is none.
+    fn continue_stream(&mut self) -> Result<bool, Ending> {
+        if !self.info.fetch_stream.take_should_continue() {
+            return Ok(false);
+        }
+        if self.info.fetch_stream.take_has_no_queue() {
+            self.conn.note_no_queue();
+        }
+        // The follower's requests come first, because they carry what produces wait for.
+        if self.wants_to_read() {
+            self.read()?;
+        }
+        if !self.has_input() && !self.stopping && self.half_closed.is_none() {
+            self.info.fetch_stream.set_has_input(false);
+            let request = RequestInfo { api_key: Fetch::KEY, bytes: 0, times: RequestTimes::default() };
+            self.enqueue(Fetch::continue_stream(&self.broker, &self.info), request, None);
+        }
+        Ok(true)
     }
 
     #[inline]
@@ -406,12 +441,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Lets the client read its last responses. A node that is shutting down does not wait for that.
+    /// Lets the client read its last responses. A node that is shutting down waits only for an active producer, and briefly.
     async fn linger(&mut self) {
         if !self.has_responded || self.half_closed.is_some() {
             return;
         }
-        let stop = self.settings.stopping.token();
+        let (stop, is_producer) = (self.settings.stopping.token(), self.has_acknowledged);
+        let producer_deadline = self.place.last_active() + SHUTDOWN_LINGER;
+        let stopped = async {
+            stop.cancelled().await;
+            if is_producer {
+                sleep_until(producer_deadline).await;
+            }
+        };
         let (conn, is_unauthenticated) = (&*self.conn, self.handshake.is_some());
         let linger = async {
             if is_unauthenticated {
@@ -427,7 +469,7 @@ impl Connection {
         });
         tokio::select! {
             biased;
-            () = stop.cancelled() => {}
+            () = stopped => {}
             () = linger => {}
             () = over_budget => {}
         }
@@ -477,6 +519,7 @@ impl Connection {
             if let Some(memory) = memory.as_mut().filter(|_| api_key == Produce::KEY) {
                 memory.track(&frame);
             }
+            self.info.fetch_stream.set_has_input(!self.inbox.is_empty());
             let claimed = memory.as_ref().filter(|it| it.is_claimed());
             self.info.holds_scarce_memory.store(claimed.is_some(), Ordering::Relaxed);
             let scarce = claimed.filter(|_| self.has_several_log_dirs());
@@ -512,14 +555,22 @@ impl Connection {
             Answer::Ready(response) if self.waiting.is_empty() => self.send(response, request),
             Answer::Ready(response) => {
                 let answer = Box::pin(std::future::ready(Some(response)));
-                self.waiting.push_back(Waiting { answer, wait: Wait::Overlaps, request, memory: None });
+                self.waiting.push_back(Waiting {
+                    answer,
+                    wait: Wait::Overlaps,
+                    request,
+                    memory: None,
+                    delivery: None,
+                });
             }
             Answer::Later { answer, wait } => {
                 // Only a request that waits alone keeps its bytes. A node's request may wait for another of its class, and must not keep
                 // that from being read. An admin request may wait for a controller that is down, and counts only if it is large.
                 let counts = request.api_key == Produce::KEY || request.bytes >= LARGE_CLIENT_BYTES_MIN;
                 let memory = memory.filter(|it| wait == Wait::Alone && counts && !it.is_of_node());
-                self.waiting.push_back(Waiting { answer, wait, request, memory });
+                let overlaps = (wait == Wait::Overlaps).then(|| self.waiting_bytes() + request.bytes as u64);
+                let delivery = overlaps.and_then(ProduceWindow::begin);
+                self.waiting.push_back(Waiting { answer, wait, request, memory, delivery });
             }
             Answer::Nothing => self.time(|timing| timing.responded(request.times, request.api_key, None)),
             Answer::Close(why) => self.refuse(&why),
@@ -530,7 +581,7 @@ impl Connection {
     fn send(&mut self, response: Response, request: RequestInfo) {
         self.time(|timing| timing.responded(request.times, request.api_key, Some(&response)));
         self.stopping |= response.is_last();
-        self.has_responded = true;
+        (self.has_responded, self.has_acknowledged) = (true, request.api_key == Produce::KEY);
         self.turn += self.outbox.push(response, &self.settings.tasks);
         let has_probed = self.half_closed.as_mut().is_some_and(|it| std::mem::take(&mut it.has_probed));
         if has_probed && !self.outbox.skip_leading_zero() {
@@ -571,9 +622,12 @@ impl Connection {
                 self.held.is_none()
                     && last.wait == Wait::Overlaps
                     && self.waiting.len() < Threshold::PipelinedProduces.or(WAITING_MAX)
-                    && self.waiting.iter().map(|waiting| waiting.request.bytes).sum::<usize>()
-                        < WAITING_BYTES_MAX
+                    && self.produce_window.admits(self.waiting_bytes(), &self.info)
             })
+    }
+
+    fn waiting_bytes(&self) -> u64 {
+        self.waiting.iter().map(|waiting| waiting.request.bytes as u64).sum()
     }
 
     fn wants_to_read(&self) -> bool {
@@ -608,6 +662,9 @@ impl Connection {
                 timing.polled(&mut first.request.times, polled.is_ready());
             }
             let (Poll::Ready(response), request) = (polled, first.request) else { break };
+            if let Some(delivery) = first.delivery {
+                self.produce_window.end(delivery, &self.broker);
+            }
             self.waiting.pop_front();
             has_any = true;
             match response {

@@ -12,6 +12,7 @@ mod limits;
 mod listener;
 mod memory;
 mod pool;
+mod produce_window;
 mod read_ahead;
 mod response;
 mod timing;

@@ -4,6 +4,8 @@
 //! order of the requests, as Kafka gives them. A connection on which anything is odd is closed, and with it end all calls:
 //! an answer to another request, a frame too large, bytes that are no answer. So it is when a call's time is over or its
 //! caller goes away: what comes late could not be told from what does not come, and a new connection costs little.
+//!
+//! Requests with [`STREAM_ID`] are not calls: they get any number of responses, which are queued in their order.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,9 +18,11 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::CallError;
+use super::streamed_frames::StreamedFrames;
+use crate::env::net::NO_QUEUE_INTERVAL;
 use crate::env::{Conn, InlineTask, ReadBuffer, Signal, Tasks};
 use crate::telemetry::Counter;
 use crate::wire::frame;
@@ -37,9 +41,11 @@ const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// The same for a controller.
 const CONTROLLER_RECONNECT_MAX: Duration = Duration::from_millis(200);
 
-/// The correlation id of a request whose sender needs no response. A receiver that responds all the same does no harm.
+/// The correlation id with which a node of an earlier release sends a request that needs no response.
 #[doc(hidden)]
 pub const ONE_WAY_ID: i32 = -1;
+/// The correlation id of the requests and responses of a [`RequestStream`](super::RequestStream).
+const STREAM_ID: i32 = -2;
 
 /// What connections share.
 #[derive(Clone, Debug)]
@@ -88,6 +94,7 @@ struct Shared {
     reads: AtomicU64,
     closed: Signal,
     why: Mutex<Option<String>>,
+    streamed: StreamedFrames,
 }
 
 impl Shared {
@@ -104,7 +111,7 @@ impl Shared {
 struct Outgoing {
     id: i32,
     frame: Bytes,
-    /// `None` for [`ONE_WAY_ID`].
+    /// `None` for [`STREAM_ID`].
     answer: Option<oneshot::Sender<Bytes>>,
 }
 
@@ -129,6 +136,7 @@ impl Connection {
             reads: AtomicU64::new(0),
             closed: Signal::default(),
             why: Mutex::new(None),
+            streamed: StreamedFrames::default(),
         });
         let carrier = Carrier {
             conn,
@@ -138,6 +146,7 @@ impl Connection {
             is_unflushed: false,
             inbox: ReadBuffer::of_node(ANSWER_BYTES_MAX),
             unanswered: VecDeque::new(),
+            no_queue_noted_at: Instant::now(),
         };
         Connection { shared, requests, carrier: tasks.spawn_inline("connection-to-node", carrier.run()) }
     }
@@ -203,22 +212,49 @@ impl Connection {
         Ok(response)
     }
 
-    /// Sends a request with [`ONE_WAY_ID`]. Returns false if the connection is closed or busy. True does not mean that it arrives.
-    pub(super) fn try_send_one_way<R: Request>(
+    pub(super) fn is_same(&self, other: &Connection) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
+    }
+
+    /// True if the peer has not read the earlier requests, and [`Connection::send_streamed`] would fail.
+    pub(super) fn is_busy(&self) -> bool {
+        self.requests.capacity() == 0
+    }
+
+    /// Sends a request with [`STREAM_ID`], without waiting.
+    pub(super) fn send_streamed<R: Request>(
         &self,
         version: i16,
         request: &R,
         totals: &CallTotals,
-    ) -> bool {
-        let permit = self.requests.try_reserve().ok().filter(|_| !self.is_closed());
-        let Some((permit, Ok(frame))) = permit.map(|it| (it, self.encode(version, ONE_WAY_ID, request)))
-        else {
-            return false;
-        };
+    ) -> Result<(), CallError> {
+        let frame = self.encode(version, STREAM_ID, request)?;
+        let permit = self.requests.try_reserve().map_err(|_| self.close("the peer reads no requests"))?;
         totals.requests.add(1);
         totals.request_bytes.add(frame.len() as u64);
-        self.carrier.poll_after(|| permit.send(Outgoing { id: ONE_WAY_ID, frame, answer: None }));
-        true
+        self.carrier.poll_after(|| permit.send(Outgoing { id: STREAM_ID, frame, answer: None }));
+        Ok(())
+    }
+
+    /// Waits for the next response with [`STREAM_ID`]. It is cancel safe. An error closes the connection.
+    pub(super) async fn receive_streamed<R: Request>(
+        &self,
+        version: i16,
+        deadline: Instant,
+        totals: &CallTotals,
+    ) -> Result<R::Response, CallError> {
+        let frame = tokio::select! {
+            biased;
+            frame = self.shared.streamed.next() => frame,
+            () = self.requests.closed() => return Err(self.shared.lost()),
+            () = sleep_until(deadline) => {
+                self.close("a request timed out");
+                return Err(CallError::TimedOut);
+            }
+        };
+        totals.responses.add(1);
+        totals.response_bytes.add(frame.len() as u64 + 4);
+        self.decode::<R>(version, frame).map_err(|why| self.close_as_malformed(why))
     }
 
     /// Waits for the response to [`Connection::send`]. It is cancel safe. An error closes the connection.
@@ -304,6 +340,7 @@ struct Carrier {
     inbox: ReadBuffer,
     /// Calls whose answers are to come, in this order.
     unanswered: VecDeque<(i32, oneshot::Sender<Bytes>)>,
+    no_queue_noted_at: Instant,
 }
 
 enum Event {
@@ -327,6 +364,11 @@ impl Carrier {
                 Ok(Event::Closed) => return,
                 Ok(Event::Request(None)) => Err("the connection is no longer in use".to_owned()),
                 Ok(Event::Request(Some(request))) => {
+                    // The requests of a stream are small, and never fill a link.
+                    if request.id == STREAM_ID && self.no_queue_noted_at.elapsed() >= NO_QUEUE_INTERVAL {
+                        self.conn.note_no_queue();
+                        self.no_queue_noted_at = Instant::now();
+                    }
                     self.outbox.push_back(request.frame);
                     self.unanswered.extend(request.answer.map(|answer| (request.id, answer)));
                     self.write().map_err(|e| e.to_string())
@@ -349,7 +391,9 @@ impl Carrier {
         {
             return Poll::Ready(writable.map(|()| Event::Writable));
         }
-        if let Poll::Ready(readable) = self.conn.poll_read_ready(cx) {
+        if self.shared.streamed.poll_capacity(cx).is_ready()
+            && let Poll::Ready(readable) = self.conn.poll_read_ready(cx)
+        {
             return Poll::Ready(readable.map(|()| Event::Readable));
         }
         let may_send = self.outbox.len() < QUEUED_MAX && self.unanswered.len() < IN_FLIGHT_MAX;
@@ -396,7 +440,8 @@ impl Carrier {
         }
         while let Some(answer) = self.inbox.take_frame().map_err(|e| e.to_string())? {
             let id = answer.first_chunk().map(|id| i32::from_be_bytes(*id));
-            if id == Some(ONE_WAY_ID) {
+            if id == Some(STREAM_ID) {
+                self.shared.streamed.push(answer);
                 continue;
             }
             match (self.unanswered.pop_front(), id) {

@@ -192,24 +192,23 @@ async fn a_slow_handshake_completes_between_the_turns_of_its_caller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_one_way_request_disturbs_no_call_whether_or_not_it_gets_a_response() {
-    let responds_to_all: Script =
-        |requests| requests.drain(..).map(|(id, request)| echo(id, &request)).collect();
-    let responds_to_calls: Script = |requests| {
-        requests
-            .drain(..)
-            .filter(|(id, _)| *id != ONE_WAY_ID)
-            .map(|(id, request)| echo(id, &request))
-            .collect()
+async fn a_streamed_request_gets_any_number_of_responses_and_disturbs_no_call() {
+    let repeats_streamed: Script = |requests| {
+        let responses = |(id, request): (i32, RaftVoteRequest)| {
+            vec![echo(id, &request); if id == STREAM_ID { request.vote.term as usize } else { 1 }]
+        };
+        requests.drain(..).flat_map(responses).collect()
     };
-    for script in [responds_to_all, responds_to_calls] {
-        let (_env, pool) = served(script).await;
-        let connection = pool.connection_by(None, &peer(1), soon()).await.unwrap();
-        for term in 1..100 {
-            assert!(pool.try_send_one_way(&connection, 0, &request(0)));
-            assert_eq!(connection.call(0, &request(term), soon()).await.unwrap().vote.term, term);
+    let (_env, pool) = served(repeats_streamed).await;
+    let (connection, totals) = (pool.connection_by(None, &peer(1), soon()).await.unwrap(), pool.totals());
+    let receive = || connection.receive_streamed::<RaftVoteRequest>(0, soon(), &totals);
+    for term in 0..5 {
+        connection.send_streamed(0, &request(term), &totals).unwrap();
+        assert_eq!(connection.call(0, &request(99), soon()).await.unwrap().vote.term, 99);
+        for _ in 0..term {
+            assert_eq!(receive().await.unwrap().vote.term, term);
         }
-        connection.close("the test is over");
-        assert!(!pool.try_send_one_way(&connection, 0, &request(0)));
     }
+    assert_eq!(receive().await, Err(CallError::TimedOut));
+    assert!(connection.is_closed(), "a late response could not be told from that of the next stream");
 }

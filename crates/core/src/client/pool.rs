@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -283,23 +283,46 @@ impl Pool {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        let mut call = pin!(connection.call_counted(version, request, deadline, &self.shared.totals));
+        let call = pin!(connection.call_counted(version, request, deadline, &self.shared.totals));
+        self.unless_stale(connection, peer, call).await
+    }
+
+    /// Awaits a response on `connection`, and fails early if a network partition has left the connection in TCP backoff.
+    pub(super) async fn unless_stale<T>(
+        &self,
+        connection: &Connection,
+        peer: &Peer,
+        response: Pin<&mut impl Future<Output = Result<T, CallError>>>,
+    ) -> Result<T, CallError> {
         tokio::select! {
             biased;
-            response = &mut call => response,
+            response = response => response,
             () = path::until_stale(&*self.shared.net, &peer.host, peer.port, connection, &self.shared.path_checks) => {
                 Err(connection.close("it stayed silent after a network partition healed"))
             }
         }
     }
 
-    pub(super) fn try_send_one_way<R: Request>(
-        &self,
-        connection: &Connection,
-        version: i16,
-        request: &R,
-    ) -> bool {
-        connection.try_send_one_way(version, request, &self.shared.totals)
+    pub(super) fn call_totals(&self) -> &super::CallTotals {
+        &self.shared.totals
+    }
+
+    /// True if a call to `node` at `peer` would still use `connection`. Does not wait.
+    pub(super) fn is_current(&self, node: NodeId, peer: &Peer, connection: &Connection) -> bool {
+        let check = Check::Identity(Some(node));
+        let slot = self.slot(peer, check);
+        let Ok(mut link) = slot.link.try_lock() else { return true };
+        self.usable(peer, check, &slot, &mut link).is_some_and(|current| current.is_same(connection))
+    }
+
+    /// The open connection of `slot`, unless it has to be replaced. Starts its renewal when that is due.
+    fn usable(&self, peer: &Peer, check: Check, slot: &Arc<Slot>, link: &mut Link) -> Option<Connection> {
+        let is_in_time = link.replace_at.is_none_or(|at| Instant::now() < at);
+        let connection = link.connection.clone().filter(|it| !it.is_closed() && is_in_time)?;
+        if link.renew_at.take_if(|at| Instant::now() >= *at).is_some() {
+            self.renew(peer, check, Arc::clone(slot), link.replace_at);
+        }
+        Some(connection)
     }
 
     /// True if the system there says that nobody listens any more: see [`is_refused`]. Knocks each time.
@@ -340,18 +363,12 @@ impl Pool {
     ) -> Result<Connection, CallError> {
         let slot = self.slot(peer, check);
         let mut link = slot.link.lock().await;
-        if let Some(connection) = link.connection.clone() {
-            if !connection.is_closed() && link.replace_at.is_none_or(|at| Instant::now() < at) {
-                if link.renew_at.take_if(|at| Instant::now() >= *at).is_some() {
-                    self.renew(peer, check, Arc::clone(&slot), link.replace_at);
-                }
-                return Ok(connection);
-            }
-            // It was good once; if it is lost over and over, the waits below hold that up.
-            link.connection = None;
-            if connection.is_closed() {
-                link.last_failure = connection.close("the connection was closed").to_string();
-            }
+        if let Some(connection) = self.usable(peer, check, &slot, &mut link) {
+            return Ok(connection);
+        }
+        // It was good once; if it is lost over and over, the waits below hold that up.
+        if let Some(connection) = link.connection.take().filter(Connection::is_closed) {
+            link.last_failure = connection.close("the connection was closed").to_string();
         }
         link.connecting.take_if(|(_, began)| began.elapsed() >= CONNECT_MAX);
         if link.connecting.is_none() {

@@ -4,6 +4,7 @@
 //! controller has fenced the dead broker, and whoever cares may look whether it is gone.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,33 +56,30 @@ impl ToBrokers {
         request: &R,
         deadline: Instant,
     ) -> Result<R::Response, CallError> {
-        Ok(self.call_and_keep(broker, lane, version, request, deadline).await?.0)
+        let peer = self.peer(broker, lane)?;
+        let connection = self.pool.connection_by(Some(broker), &peer, deadline).await?;
+        let response = self.pool.call_on(&connection, &peer, version, request, deadline).await;
+        response.inspect_err(|error| self.note_failure(broker, error))
     }
 
-    /// [`ToBrokers::call`] that also returns the connection, for [`ToBrokers::try_send_one_way`].
+    /// Opens a stream on the connection of `lane`, which no call may use until the stream's last response has been received.
     #[doc(hidden)]
-    pub async fn call_and_keep<R: Request>(
+    pub async fn open_stream(
         &self,
         broker: NodeId,
         lane: &'static str,
-        version: i16,
-        request: &R,
         deadline: Instant,
-    ) -> Result<(R::Response, Connection), CallError> {
+    ) -> Result<RequestStream, CallError> {
         let peer = self.peer(broker, lane)?;
         let connection = self.pool.connection_by(Some(broker), &peer, deadline).await?;
-        let answer = self.pool.call_on(&connection, &peer, version, request, deadline).await;
-        if matches!(answer, Err(CallError::Lost(_))) {
+        Ok(RequestStream { brokers: self.clone(), broker, peer, connection })
+    }
+
+    fn note_failure(&self, broker: NodeId, error: &CallError) {
+        if matches!(error, CallError::Lost(_)) {
             let cut_off = CutOff { at: Instant::now(), is_gone: Arc::default() };
             self.cut_off.lock().insert(broker, cut_off);
         }
-        Ok((answer?, connection))
-    }
-
-    /// Sends a request that needs no response. Returns false if the connection is closed or busy. True does not mean that it arrives.
-    #[doc(hidden)]
-    pub fn try_send_one_way<R: Request>(&self, connection: &Connection, version: i16, request: &R) -> bool {
-        self.pool.try_send_one_way(connection, version, request)
     }
 
     /// Brokers to which a call was cut off in the last `within`, and when that was. Their processes may have ended.
@@ -116,6 +114,50 @@ impl ToBrokers {
             CallError::Unreachable(format!("broker {broker} has no listener {}", self.listener))
         })?;
         Ok(Peer { host: Arc::clone(&endpoint.host), port: endpoint.port, lane })
+    }
+}
+
+/// Requests to one broker and its responses, which are not paired. The API decides how many responses there are.
+pub struct RequestStream {
+    brokers: ToBrokers,
+    broker: NodeId,
+    peer: Peer,
+    connection: Connection,
+}
+
+impl RequestStream {
+    /// Sends a request without waiting. Fails, and closes the connection, if that [is busy](RequestStream::is_busy).
+    pub fn send<R: Request>(&self, version: i16, request: &R) -> Result<(), CallError> {
+        let sent = self.connection.send_streamed(version, request, self.brokers.pool.call_totals());
+        sent.inspect_err(|error| self.brokers.note_failure(self.broker, error))
+    }
+
+    /// Waits for the next response. It is cancel safe. An error closes the connection.
+    pub async fn receive<R: Request>(
+        &self,
+        version: i16,
+        deadline: Instant,
+    ) -> Result<R::Response, CallError> {
+        let pool = &self.brokers.pool;
+        let response = pin!(self.connection.receive_streamed::<R>(version, deadline, pool.call_totals()));
+        let response = pool.unless_stale(&self.connection, &self.peer, response).await;
+        response.inspect_err(|error| self.brokers.note_failure(self.broker, error))
+    }
+
+    /// True while the broker has not read the earlier requests.
+    pub fn is_busy(&self) -> bool {
+        self.connection.is_busy()
+    }
+
+    /// False once the stream should end and be opened again: the connection's SASL session nears its end, or the broker has moved.
+    pub fn is_current(&self) -> bool {
+        self.brokers.peer(self.broker, self.peer.lane).is_ok_and(|peer| peer == self.peer)
+            && self.brokers.pool.is_current(self.broker, &self.peer, &self.connection)
+    }
+
+    /// Closes the connection, so that no later stream gets the responses that are in flight.
+    pub fn abort(&self) {
+        self.connection.close("the stream was aborted");
     }
 }
 

@@ -17,6 +17,10 @@ use super::object_store::{Bucket, ObjectStore};
 /// A boxed future.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
+/// How often [`Conn::note_no_queue`] has to be called. BBR drains a connection after 10 s.
+#[doc(hidden)]
+pub const NO_QUEUE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// A network.
 pub trait Net: Send + Sync {
     /// Listens on `host`:`port`. An empty host means every address of this machine, as 0.0.0.0 does; port 0 picks a free one.
@@ -108,6 +112,10 @@ pub trait Conn: Send + Sync {
     fn hold_packets(&self, holds: bool) {
         let _: bool = holds;
     }
+    /// Tells the system that the connection has built no queue since the last call, which was at most a few seconds ago. Its
+    /// congestion control then need not drain one. Without effect where that makes no difference.
+    #[doc(hidden)]
+    fn note_no_queue(&self) {}
     /// Bounds what the system holds of what was written and has not arrived, in bytes; the system rounds as it likes.
     /// Without effect where there is no such bound.
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {

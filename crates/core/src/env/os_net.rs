@@ -363,6 +363,15 @@ impl Conn for OsConn {
         }
     }
 
+    #[cfg(target_os = "linux")]
+    fn note_no_queue(&self) {
+        if self.2 == IoBackend::Linux
+            && let Err(e) = linux::postpone_drain(&self.0)
+        {
+            tracing::debug!("Cannot restart the congestion control of the connection to {}: {e}", self.1);
+        }
+    }
+
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
         Ok(set_socket_send_buffer_size(&**self.0, bytes)?)
     }

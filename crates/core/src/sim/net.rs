@@ -10,6 +10,7 @@
 //! power: silence, until it is there again and knows nothing of its connections. [`SimNet::cut`] holds up all
 //! bytes in one direction between two hosts, as a broken switch does; they arrive once it is mended.
 //! [`SimNet::set_round_trip`] adds a fixed latency to a link, and [`SimNet::set_port_blocked`] is a firewall.
+//! [`SimNet::set_link`] gives a link a distance and a bandwidth, which its connections share in one queue.
 //!
 //! On a network of one host every name means it.
 
@@ -38,6 +39,8 @@ use crate::types::Rng;
 
 /// The most bytes under way in one direction of a connection.
 pub const WINDOW_BYTES: usize = 64 << 10;
+/// The same on a link with a bandwidth: Linux's default limit of a socket's send buffer.
+const LINK_WINDOW_BYTES: usize = 4 << 20;
 /// The first port that is given to who does not name one.
 const FREE_PORTS_FROM: u16 = 30_000;
 
@@ -73,6 +76,7 @@ struct State {
     slow: BTreeMap<(HostId, HostId), u64>,
     /// The fixed latency of directions that have one.
     latencies: BTreeMap<(HostId, HostId), Duration>,
+    wires: BTreeMap<(HostId, HostId), Wire>,
     /// Ports whose connections between different hosts carry nothing.
     blocked_ports: BTreeSet<u16>,
     descriptors: BTreeMap<HostId, DescriptorShortage>,
@@ -81,6 +85,23 @@ struct State {
     /// How many connections have reached another host than the named one.
     misdirected: u64,
     store: Arc<SimStore>,
+}
+
+/// One direction of a link with a bandwidth. Its queue drops nothing, so a sender that exceeds the bandwidth delays all connections.
+struct Wire {
+    delay: Duration,
+    bytes_per_second: u64,
+    /// When the queue is empty.
+    busy_until: Instant,
+}
+
+impl Wire {
+    /// Queues `bytes`, and returns how long they take to arrive.
+    fn transmit(&mut self, bytes: usize, now: Instant) -> Duration {
+        let takes = Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.bytes_per_second);
+        self.busy_until = self.busy_until.max(now) + takes;
+        self.busy_until - now + self.delay
+    }
 }
 
 impl State {
@@ -183,6 +204,7 @@ impl SimNet {
             vanished: BTreeSet::new(),
             slow: BTreeMap::new(),
             latencies: BTreeMap::new(),
+            wires: BTreeMap::new(),
             blocked_ports: BTreeSet::new(),
             descriptors: BTreeMap::new(),
             stale_names: BTreeMap::new(),
@@ -274,6 +296,14 @@ impl SimNet {
         latencies.extend([((self.own, other.own), one_way), ((other.own, self.own), one_way)]);
     }
 
+    /// Gives the link between this host and `other` a round trip, on top of any other delay, and a bandwidth in each direction.
+    #[doc(hidden)]
+    pub fn set_link(&self, other: &SimNet, round_trip_ms: u64, bytes_per_second: u64) {
+        let delay = Duration::from_micros(round_trip_ms * 500);
+        let wire = || Wire { delay, bytes_per_second, busy_until: Instant::now() };
+        self.state.lock().wires.extend([((self.own, other.own), wire()), ((other.own, self.own), wire())]);
+    }
+
     /// Holds up, or releases, all traffic between different hosts on connections to `port`.
     #[doc(hidden)]
     pub fn set_port_blocked(&self, port: u16, is_blocked: bool) {
@@ -319,6 +349,16 @@ impl SimNet {
 
     fn latency(&self, to: HostId) -> Duration {
         self.state.lock().latencies.get(&(self.own, to)).copied().unwrap_or_default()
+    }
+
+    /// The time that `bytes` take on the wire to `to`, if there is one.
+    fn transmit(&self, to: HostId, bytes: usize) -> Duration {
+        let wires = &mut self.state.lock().wires;
+        wires.get_mut(&(self.own, to)).map_or(Duration::ZERO, |wire| wire.transmit(bytes, Instant::now()))
+    }
+
+    fn window_bytes(&self, to: HostId) -> usize {
+        if self.state.lock().wires.contains_key(&(self.own, to)) { LINK_WINDOW_BYTES } else { WINDOW_BYTES }
     }
 
     fn is_blocked(&self, peer: HostId, port: u16) -> bool {
@@ -406,7 +446,7 @@ impl Net for SimNet {
         Box::pin(async move {
             self.allocate_descriptor()?;
             let to = self.state.lock().find(host, self.own).ok_or(io::ErrorKind::NotFound)?;
-            sleep(self.delay(to) + 2 * self.latency(to)).await;
+            sleep(self.delay(to) + 2 * (self.latency(to) + self.transmit(to, 0))).await;
             while self.is_cut(self.own, to) || self.is_cut(to, self.own) || self.is_blocked(to, port) {
                 sleep(CONNECT_AGAIN).await;
             }
@@ -537,14 +577,14 @@ impl Conn for SimConn {
     }
 
     fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let is_deaf = self.is_deaf();
+        let (is_deaf, window_bytes) = (self.is_deaf(), self.net.window_bytes(self.peer().0));
         let mut pipe = self.link.pipes[self.end].lock();
         if (pipe.reset || pipe.closed) && is_deaf {
             // What is sent goes nowhere, and no word of that comes back.
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        if pipe.reset || pipe.closed || pipe.bytes < WINDOW_BYTES {
+        if pipe.reset || pipe.closed || pipe.bytes < window_bytes {
             return Poll::Ready(Ok(()));
         }
         pipe.writer = Some(cx.waker().clone());
@@ -553,7 +593,7 @@ impl Conn for SimConn {
 
     fn try_write(&self, parts: &[IoSlice<'_>], _more_follows: bool) -> io::Result<usize> {
         let delay = self.net.delay(self.peer().0) + self.net.latency(self.peer().0);
-        let is_deaf = self.is_deaf();
+        let (is_deaf, window_bytes) = (self.is_deaf(), self.net.window_bytes(self.peer().0));
         let mut pipe = self.link.pipes[self.end].lock();
         if (pipe.reset || pipe.closed) && is_deaf {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -565,7 +605,7 @@ impl Conn for SimConn {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         let offered: usize = parts.iter().map(|part| part.len()).sum();
-        let room = WINDOW_BYTES.saturating_sub(pipe.bytes);
+        let room = window_bytes.saturating_sub(pipe.bytes);
         if room == 0 && offered > 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -576,6 +616,7 @@ impl Conn for SimConn {
         }
         let behind = pipe.under_way.back().map_or_else(Instant::now, |(at, _)| *at);
         if taken > 0 {
+            let delay = delay + self.net.transmit(self.peer().0, taken);
             pipe.under_way.push_back((behind.max(Instant::now() + delay), bytes.into()));
         }
         pipe.bytes += taken;

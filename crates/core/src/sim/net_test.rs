@@ -139,3 +139,19 @@ async fn a_blocked_port_holds_up_only_its_own_connections_between_hosts() {
     a.set_port_blocked(1, false);
     assert_eq!(read(&*from, 1).await.unwrap(), b"1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_connections_of_a_link_share_its_bandwidth() {
+    let (a, b, first, first_at, listener) = connected().await;
+    let (second, second_at) = (a.connect("b", 1).await.unwrap(), listener.accept().await.unwrap());
+    a.set_link(&b, 100, 1_000_000);
+    let began = Instant::now();
+    send(&*first, &vec![0; 500_000]).await;
+    send(&*second, b"behind the queue").await;
+    send(&*second_at, b"the other direction").await;
+    read(&*second, 19).await.unwrap();
+    assert!((50..60).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+    read(&*second_at, 16).await.unwrap();
+    assert!((550..560).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+    read(&*first_at, 500_000).await.unwrap();
+}

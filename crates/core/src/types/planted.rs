@@ -120,10 +120,14 @@ pub enum WriteBug {
     CommitsOutOfOrder,
     /// Replay applies the frames after a lost one.
     ReplaysAfterLostFrame,
-    /// A follower sends a queued sync notice after it has truncated its log.
-    SendsRetractedNotice,
-    /// A leader takes the offset of a sync notice that a later one has overtaken.
-    TakesOvertakenNotice,
+    /// A leader counts the records that it has sent to a follower as replicated.
+    CountsSentRecords,
+    /// A follower takes a streamed response that does not continue its log.
+    TakesResponseAfterGap,
+    /// A leader keeps a response in its window if the request that confirms it is superseded.
+    LeaksWindow,
+    /// A leader sends whatever it has, however much is in flight.
+    IgnoresWindow,
     /// A coordinator handles a request before it appends the lingering `CompleteCommit`.
     OvertakesLingeringRecord,
     /// A mirror takes repeated empty responses as proof that the rest of a compacted log is gone.

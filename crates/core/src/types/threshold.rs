@@ -51,6 +51,10 @@ pub enum Threshold {
     AppendsBeforeTail,
     /// Chunks in one index page of a backup.
     BackupPageChunks,
+    /// Bytes that a leader has in flight to one fetcher at most.
+    StreamWindowBytes,
+    /// Bytes of one connection's produces that may always wait for the ISR.
+    ProduceWindowBytes,
 }
 
 impl Threshold {

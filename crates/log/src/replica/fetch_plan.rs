@@ -11,14 +11,17 @@ use tokio::time::{Instant, timeout_at};
 
 use super::fetch_session::{FetchKey, Wanted};
 use super::integrity::verification::Verifier;
-use super::partition::{Deferred, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read};
+use super::partition::{
+    Deferred, FollowerRead, Isolation, Partition, PartitionRead, Rack, Read, SessionRead,
+};
 use super::purgatory::FetchWaiter;
 use super::queries::stalled_reads::StalledRead;
 use super::replica_throttle::ReplicaThrottle;
 use super::state::{Reader, SessionNews};
+use super::stream::tags::FetchPosition;
 use super::tiering::PendingRead;
 use crate::storage::{FileSlice, WaitsFor};
-use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset};
+use crate::types::{BrokerEpoch, ErrorCode, NodeId, Offset, WriteBug};
 
 /// One partition that a fetch reads.
 pub struct FetchTarget {
@@ -31,6 +34,8 @@ pub struct FetchTarget {
     idle: Option<IdleRead>,
     /// A read from the disk has timed out, so later passes must not wait for the disk on the request thread.
     is_slow: bool,
+    /// `wanted` has the end of the records in flight to a follower, and not a position that the follower has reported.
+    is_ahead: bool,
 }
 
 impl FetchTarget {
@@ -40,7 +45,14 @@ impl FetchTarget {
         wanted: Wanted,
         found: Result<Arc<Partition>, ErrorCode>,
     ) -> FetchTarget {
-        FetchTarget { key, wanted, found, slot, idle: None, is_slow: false }
+        FetchTarget { key, wanted, found, slot, idle: None, is_slow: false, is_ahead: false }
+    }
+
+    /// The same target, read at `next`, where the records in flight end.
+    pub fn ahead(self, next: FetchPosition) -> FetchTarget {
+        let wanted =
+            Wanted { fetch_offset: next.offset, last_fetched_epoch: next.last_fetched_epoch, ..self.wanted };
+        FetchTarget { wanted, is_ahead: true, ..self }
     }
 
     /// True if a read that blocks could hold up the fetch's partitions in another log directory.
@@ -97,6 +109,12 @@ pub struct FetchPlan {
     pub session: Option<(i32, i32)>,
     /// Set if a consumer's fetch skips idle partitions: the metadata offset at which they were read.
     pub metadata_offset: Option<Offset>,
+    /// False if a stream continues without a new request, so that the follower's offsets have been counted already.
+    pub has_report: bool,
+    /// False if the response must have no records, not even a first batch.
+    pub allows_records: bool,
+    /// True if the next response may begin behind this one's records. They are then brought into memory, so that their end can be found.
+    pub is_streamed: bool,
 }
 
 /// The connection that fetches.
@@ -150,6 +168,11 @@ impl FetchReads {
         self.is_urgent || (self.bytes >= min_bytes && !self.has_only_remote())
     }
 
+    /// Whether a partition has more records than the response.
+    pub fn is_full(&self) -> bool {
+        self.reads.iter().any(|read| read.goes_on)
+    }
+
     /// Whether the fetch has nothing to return until a remote read finishes.
     pub fn has_only_remote(&self) -> bool {
         !self.remote.is_empty() && self.bytes == 0 && !self.is_urgent
@@ -172,6 +195,32 @@ impl FetchPlan {
             .iter_mut()
             .filter(|target| has_changed(target.slot))
             .for_each(|target| target.idle = None);
+    }
+
+    /// Counts the offsets that the follower has reported for `targets`, which the next response does not read there. A partition that is
+    /// stalled is left for the follower's next request.
+    pub fn count_report(&self, targets: &[FetchTarget]) {
+        let Some((node, broker_epoch)) = self.follower else { return };
+        for FetchTarget { wanted, found, is_ahead, .. } in targets {
+            let Ok(partition) = found else { continue };
+            let (log_start, synced) = (wanted.log_start_offset, wanted.synced_end_offset);
+            let read = Read {
+                offset: wanted.fetch_offset,
+                bytes_max: 0,
+                whole_batch: false,
+                isolation: self.isolation,
+                current_leader_epoch: wanted.current_leader_epoch,
+                last_fetched_epoch: wanted.last_fetched_epoch,
+                waiter: None,
+                from_any_replica: false,
+                rack: None,
+                waits_for: WaitsFor::Nothing,
+                news: None,
+                reader: None,
+                follower: Some(FollowerRead { node, broker_epoch, log_start, synced, is_first: true }),
+            };
+            partition.read_or_defer(&read, SessionRead { watch: None, is_ahead: *is_ahead });
+        }
     }
 
     /// Returns a result for every target, without touching idle partitions. The first pass defers what is not in memory.
@@ -370,7 +419,7 @@ impl FetchPlan {
         attempt: Attempt,
         reads: &mut FetchReads,
     ) -> PartitionRead {
-        let FetchTarget { wanted, found, slot, .. } = &self.targets[index];
+        let FetchTarget { wanted, found, slot, is_ahead, .. } = &self.targets[index];
         let partition = match found {
             Ok(partition) => partition,
             Err(error) => {
@@ -378,13 +427,15 @@ impl FetchPlan {
                 return PartitionRead::failed(*error);
             }
         };
-        let is_throttled = self.follower.is_some_and(|(node, _)| {
-            partition.is_readable() && ReplicaThrottle::new(partition).holds_back(node)
-        });
+        let is_withheld = !self.allows_records
+            || self.follower.is_some_and(|(node, _)| {
+                partition.is_readable() && ReplicaThrottle::new(partition).holds_back(node)
+            });
+        let is_reported = attempt.is_first && (!is_ahead || WriteBug::CountsSentRecords.is_planted());
         let request = Read {
             offset: wanted.fetch_offset,
-            bytes_max: if is_throttled { 0 } else { (wanted.max_bytes.max(0) as u32).min(attempt.bytes_max) },
-            whole_batch: attempt.whole_batch && !is_throttled,
+            bytes_max: if is_withheld { 0 } else { (wanted.max_bytes.max(0) as u32).min(attempt.bytes_max) },
+            whole_batch: attempt.whole_batch && !is_withheld,
             isolation: self.isolation,
             current_leader_epoch: wanted.current_leader_epoch,
             last_fetched_epoch: wanted.last_fetched_epoch,
@@ -393,7 +444,7 @@ impl FetchPlan {
             rack: self.rack.as_deref().map(|name| Rack { name, listener: client.listener }),
             waits_for: attempt.waits_for,
             news: self.news.as_ref(),
-            reader: attempt.is_first.then(|| match self.follower {
+            reader: is_reported.then(|| match self.follower {
                 Some((node, _)) => Reader::follower(node),
                 None => client.waiter.reader(),
             }),
@@ -402,12 +453,12 @@ impl FetchPlan {
                 broker_epoch,
                 log_start: wanted.log_start_offset,
                 synced: wanted.synced_end_offset,
-                is_first: attempt.is_first,
+                is_first: is_reported && self.has_report,
             }),
         };
         let is_watching = self.metadata_offset.is_some() && (client.waits || self.session.is_some());
-        let (read, deferred) =
-            partition.read_or_defer(&request, is_watching.then_some((client.waiter, *slot)));
+        let watch = is_watching.then_some((client.waiter, *slot));
+        let (read, deferred) = partition.read_or_defer(&request, SessionRead { watch, is_ahead: *is_ahead });
         match deferred {
             Some(Deferred::Cold) => reads.is_cold = true,
             Some(Deferred::Stalled) => {
@@ -422,7 +473,8 @@ impl FetchPlan {
             ReplicaThrottle::new(partition)
                 .sent_to_follower(self.follower.map(|(node, _)| node), read.records_len());
             let is_uncached = |it: &FileSlice| !it.is_new && !it.file.is_resident(it.position, it.len.into());
-            if self.targets[index].has_sibling_dirs() && read.records.as_ref().is_some_and(is_uncached) {
+            let needs_memory = self.is_streamed || self.targets[index].has_sibling_dirs();
+            if needs_memory && read.records.as_ref().is_some_and(is_uncached) {
                 reads.is_cold = true;
                 reads.uncached.push(index);
             }

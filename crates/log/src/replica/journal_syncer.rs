@@ -247,15 +247,15 @@ impl JournalSyncer {
     }
 }
 
-/// Reports a commit to its partitions, and then with one notice to each of their leaders.
+/// Reports a commit to its partitions, and then with one request to each of their leaders.
 fn complete(waiting: Vec<(Round, Weak<Partition>)>) {
     let mut leaders = SmallVec::<[_; 4]>::new();
     for (round, partition) in waiting {
-        let notices = partition.upgrade().and_then(|partition| partition.journal_committed(round));
-        let unlisted = notices.filter(|notices| !leaders.iter().any(|it| Arc::ptr_eq(it, notices)));
+        let reports = partition.upgrade().and_then(|partition| partition.journal_committed(round));
+        let unlisted = reports.filter(|reports| !leaders.iter().any(|it| Arc::ptr_eq(it, reports)));
         leaders.extend(unlisted);
     }
-    leaders.iter().for_each(|notices| notices.flush());
+    leaders.iter().for_each(|reports| reports.flush());
 }
 
 #[cfg(test)]

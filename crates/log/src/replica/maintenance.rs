@@ -216,8 +216,8 @@ fn with_log(partition: &Partition, act: impl FnOnce(&mut crate::storage::Log) ->
         tracing::error!("Log maintenance of {} failed: {fault}", partition.name());
     }
     if state.log().log_start_offset() != start {
-        if let Some(notices) = state.sync_notices() {
-            notices.log_start_moved((partition.topic_id(), partition.index()));
+        if let Some(reports) = state.pending_reports() {
+            reports.add((partition.topic_id(), partition.index()));
         }
         state.report_change(PartitionChange::Routine);
     }
@@ -241,16 +241,16 @@ mod tests {
         cluster.produce_each(1, 0..3).await;
         cluster.until_equal().await;
         let follower = cluster.partition(2);
-        let notices = follower.lock().sync_notices().cloned().expect("it follows");
-        notices.take_fetched();
+        let reports = follower.lock().pending_reports().cloned().expect("it follows");
+        reports.take_changed();
         with_log(&follower, |_| Ok(()));
-        assert_eq!(notices.take_fetched(), []);
+        assert_eq!(reports.take_changed(), [].into());
         with_log(&follower, |log| {
             assert!(log.advance_log_start_offset(2).unwrap());
             Ok(())
         });
-        assert_eq!(notices.take_fetched(), [(TOPIC, 0)]);
-        drop((follower, notices));
+        assert_eq!(reports.take_changed(), [(TOPIC, 0)].into());
+        drop((follower, reports));
         cluster.stop().await;
     }
 

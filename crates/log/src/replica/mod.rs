@@ -9,7 +9,7 @@
 //! Each uses only those before it. A feature's folder also has the state that a partition holds for it, which belongs to the first layer.
 //!
 //! 1. `state`: the owners of a partition's log, high watermark and replication state. What a leader concludes from its followers is
-//!    [`leader`], and what a follower does next is [`follower`]. Both are pure.
+//!    [`leader`], and what a follower does next is [`follower`]. Both are pure. `stream` has what a leader has in flight to a follower.
 //! 2. `partition`: roles, append, read and the high watermark. `shared` has what all partitions of a broker use.
 //! 3. The features, as types that borrow a partition: `following`, `queries`, `validation`, `mirroring`, `tiering`, `integrity`,
 //!    `election`, `replica_throttle` and `fetch_plan`. `hooks` lets the partition call them, and `partition_api` lets other crates.
@@ -46,6 +46,7 @@ mod settings;
 mod shared;
 mod state;
 mod stats;
+mod stream;
 #[cfg(test)]
 #[path = "fixture_test.rs"]
 mod test_cluster;
@@ -64,6 +65,8 @@ pub use diagnosis::conditions::IdleTransaction;
 pub use diagnosis::status::ReplicaStatus;
 pub use fetch_plan::{FetchClient, FetchPlan, FetchReads, FetchTarget};
 pub use following::assignment::{Endpoints, FetcherSettings};
+#[doc(hidden)]
+pub use following::leader_endpoint::FetchStream;
 pub use following::leader_endpoint::{
     Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
     FollowerFetchRequest, LeaderEndpoint, ReplicaSynced, SYNCED_END_OFFSET_TAG, SyncedPartition,
@@ -96,5 +99,14 @@ pub use roles::SettingsOf;
 pub use settings::PartitionSettings;
 pub use state::{PendingBatches, Reader, SessionNews};
 pub use stats::Traffic;
+#[doc(hidden)]
+pub use stream::{
+    batch_end::trim_to_whole_batches,
+    delay_window::{DelayWindow, Delivery},
+    follower_links::FollowerLinks,
+    progress::{NextRead, StreamProgress},
+    send_window::{Permit, SendWindow},
+    tags::{FetchPosition, STREAM_TAG, StreamRequest, StreamResponse},
+};
 pub use throttle::UNLIMITED as UNLIMITED_RATE;
 pub use tiering::{Activity, RemoteLogMetadata, TierOffset, Tiering, TieringError, TopicTieringStatus};

@@ -8,7 +8,7 @@
 //! A produce whose records are appended, but not on every replica, is neither a success nor a failure when another broker takes over: the next
 //! leader may have them or not. Kafka answers `NOT_LEADER_OR_FOLLOWER`, and the client sends them again; they are there twice then, if the
 //! client does not number them, or has to begin to number anew. Here the wait goes on while this broker follows the next leader, whose log soon shows what
-//! became of the records: the high watermark passes them, or they are cut off. A leader that can reach neither the controller nor
+//! became of the records: the high watermark passes them, or they are cut off. It lasts while the handover and the replication make progress. A leader that can reach neither the controller nor
 //! its ISR cannot find that out, and fails the produce with `REQUEST_TIMED_OUT` (see `leading::cut_off`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,8 +157,8 @@ impl FetchWaiter {
     }
 }
 
-/// How long it may take until the next leader's log is followed. It takes some milliseconds where the nodes reach one another.
-const DECIDED_WITHIN: Duration = Duration::from_secs(2);
+/// A deadline of undecided produces moves in steps of at least this size, because each step visits all of them.
+const UNDECIDED_STEP_MIN: Duration = Duration::from_millis(100);
 
 /// How many waiters a partition has before it looks for the first time whether some of them are gone.
 const SWEEP_FROM: usize = 4;
@@ -293,7 +293,7 @@ impl ProduceWait {
                 None => changed.await,
                 Some(by) => {
                     if timeout_at(by, changed).await.is_err() {
-                        self.parts.lock().give_up_undecided();
+                        self.parts.lock().give_up_undecided(by);
                     }
                 }
             }
@@ -318,7 +318,7 @@ impl ProduceWait {
         let mut parts = self.parts.lock();
         if parts.open.contains_key(&index) {
             parts.undecided.insert(index);
-            parts.decided_by.get_or_insert(by);
+            parts.decided_by = parts.decided_by.max(Some(by));
             self.notify.notify_waiters();
         }
     }
@@ -340,8 +340,11 @@ impl ProduceWait {
 }
 
 impl Parts {
-    fn give_up_undecided(&mut self) {
-        self.decided_by = None;
+    /// Does nothing if the deadline has moved beyond `by`.
+    fn give_up_undecided(&mut self, by: Instant) {
+        if self.decided_by.take_if(|deadline| *deadline == by).is_none() {
+            return;
+        }
         for index in std::mem::take(&mut self.undecided) {
             if self.open.remove(&index).is_some() {
                 self.failed.push((index, ErrorCode::NotLeaderOrFollower));
@@ -378,12 +381,15 @@ struct WaitingProduce {
 #[derive(Default)]
 pub(super) struct WaitingProduces {
     waits: Vec<WaitingProduce>,
+    /// Set while another broker leads: when the produces fail, unless there is progress.
+    undecided_until: Option<Instant>,
 }
 
 impl WaitingProduces {
     /// Adds a wait for `until` to be reached.
     pub(super) fn add(&mut self, until: Offset, index: usize, wait: &Arc<ProduceWait>) {
         wait.expect(index);
+        self.undecided_until = None;
         self.waits.push(WaitingProduce { until, index, wait: Arc::clone(wait) });
     }
 
@@ -406,12 +412,22 @@ impl WaitingProduces {
         });
     }
 
-    /// Another broker leads now: the waits go on for a while, until its log is followed.
-    pub(super) fn leave_undecided(&self) {
-        let by = Instant::now() + DECIDED_WITHIN;
+    /// Another broker leads now. The produces wait for at least `time` more.
+    pub(super) fn leave_undecided(&mut self, time: Duration) {
+        let by = Instant::now() + time;
+        if self.waits.is_empty() || self.undecided_until.is_some_and(|until| by < until + UNDECIDED_STEP_MIN)
+        {
+            return;
+        }
+        self.undecided_until = Some(by);
         for waiting in &self.waits {
             waiting.wait.leave_undecided(waiting.index, by);
         }
+    }
+
+    /// True while produces wait for another broker to commit their records.
+    pub(super) fn are_undecided(&self) -> bool {
+        !self.waits.is_empty() && self.undecided_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Of the log only what is in `left` is there still.

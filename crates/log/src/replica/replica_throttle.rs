@@ -91,6 +91,12 @@ pub(super) fn fetch_bytes_max(partition: &Partition, configured: u32) -> u32 {
     }
 }
 
+/// The bytes that the follower's limits allow at once. `None` if none applies to the partition.
+pub(super) fn follower_credit(partition: &Partition) -> Option<u32> {
+    let credits = follower_quotas(partition).map(|quota| quota.credit(partition.shared().now()));
+    credits.min().map(|credit| u32::try_from(credit).unwrap_or(u32::MAX))
+}
+
 /// The limits that apply to a follower's next fetch: the operator's, and the balancer's.
 fn follower_quotas(partition: &Partition) -> impl Iterator<Item = &Quota> {
     let throttles = &partition.shared().throttles;

@@ -25,6 +25,7 @@ use super::leading::sync_latencies::SyncLatencies;
 use super::log_dirs::assignment_queue::Assignments;
 use super::partition::{Partition, Read, State};
 use super::stats::ReplicaStats;
+use super::stream::follower_links::FollowerLinks;
 use super::throttle::Throttles;
 use super::tiering::{RemoteRead, Tiering};
 use crate::env::{Env, Tasks};
@@ -120,6 +121,7 @@ pub(super) struct Shared {
     pub(super) successions: Successions,
     pub(super) handovers: Arc<HandoverFetches>,
     pub(super) sync_latencies: SyncLatencies,
+    pub(super) follower_links: FollowerLinks,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
     pub(super) admissions: Admissions,
@@ -156,6 +158,7 @@ impl Shared {
             successions: Successions::default(),
             handovers: Arc::default(),
             sync_latencies: SyncLatencies::new(node_id),
+            follower_links: FollowerLinks::default(),
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),

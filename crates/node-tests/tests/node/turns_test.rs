@@ -188,6 +188,6 @@ fn produces_that_wait_for_a_slow_disk_are_not_joined_by_any_number_of_large_ones
         let (seen, _served) = serve_eager(node, request, 40, true);
         tokio::time::sleep(Duration::from_millis(100)).await;
         let begun = seen.bytes_read.load(Ordering::Relaxed) / size;
-        assert!((2..25).contains(&begun), "{begun} produces");
+        assert_eq!(begun, 1, "the window grows only when produces complete in time");
     });
 }

@@ -1,24 +1,28 @@
 //! Fetch: records out of partitions, with a wait for new ones.
+//!
+//! This file plans which partitions a fetch reads. `fetch_wait` reads them, and `fetch_reply` creates the response.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::{Decodable, StrBytes};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
-use super::fetch_outcome;
-use super::fetch_response::{self, NodeEndpoint, TopicAnswer};
+use super::fetch_reply::Reply;
+use super::fetch_response::{self, TopicAnswer, Trailer};
+use super::fetch_stream::{ResponseLimits, StandingFetch, Turn};
 use super::fetch_targets::{self, TargetResolver};
-use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
-use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, ReadConditions, Session, Told, Wanted};
+use super::fetch_wait::{self, FetchWait};
+use crate::api::{Answer, Broker, ConnectionInfo, On, RequestContext, Response, Served, Wait};
+use crate::replica::fetch_session::{FetchKey, Fetcher, Plan, ReadConditions, Session, Wanted};
 use crate::replica::{
-    FetchClient, FetchPlan, FetchReads, FetchTarget, Isolation, PartitionRead, SYNCED_END_OFFSET_TAG,
+    FetchPlan, FetchTarget, Isolation, NextRead, PartitionRead, SYNCED_END_OFFSET_TAG, StreamRequest,
 };
 use crate::schema::api::FetchRequest;
 use crate::security::acl::{Operation, Resource};
-use crate::types::{BrokerEpoch, ErrorCode, FastSet, LeaderEpoch, Ms, NodeId, Offset, TopicId};
+use crate::types::{BrokerEpoch, ErrorCode, FastSet, NodeId, Offset, TopicId};
 
 /// From this version on consumers tell their rack, and may read from followers (KIP-392).
 const RACK_FROM: i16 = 11;
@@ -26,6 +30,11 @@ const RACK_FROM: i16 = 11;
 const TOPIC_ID_FROM: i16 = 13;
 /// From this version on followers tell the epoch of their registration (KIP-903).
 const REPLICA_STATE_FROM: i16 = 15;
+
+/// How long a continuation waits for records. The follower's next request normally ends it within a round trip.
+const CONTINUATION_WAIT_MS: i32 = 1000;
+/// A streamed response may have this many bytes for each partition that is read for it, so that a pass over thousands of them pays off.
+const STREAMED_BYTES_PER_TARGET: u32 = 1 << 10;
 
 /// Key 1.
 pub struct Fetch;
@@ -35,7 +44,7 @@ impl Served for Fetch {
     const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
     const ON: On = On::Both;
 
-    fn begin(mut cx: RequestContext, mut body: Bytes) -> Answer {
+    fn begin(cx: RequestContext, mut body: Bytes) -> Answer {
         let request = match FetchRequest::decode(&mut body, cx.version) {
             Ok(request) => request,
             Err(e) => return Answer::Close(format!("cannot decode the Fetch request: {e:#}")),
@@ -54,160 +63,144 @@ impl Served for Fetch {
             return Answer::Later { answer, wait: Wait::Parked };
         }
         if let Some(refused) = refused(&cx, &request) {
-            return Answer::Ready(fetch_response::encode(&cx, refused, 0, Vec::new(), &[]));
+            return Answer::Ready(fetch_response::encode(&cx, refused, 0, Vec::new(), &Trailer::default()));
         }
-        if let Some((node, _)) = follower(cx.version, &request) {
+        let follower = follower(cx.version, &request);
+        if let Some((node, _)) = follower {
             cx.broker.replicas.note_follower_contact(node);
             cx.exempt_follower_fetch();
         }
-        let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64);
         // It is no use to wait for more than is sent.
         let min_bytes = i64::from(request.min_bytes).min(i64::from(bytes_max(&cx, &request)));
-        let may_wait = request.max_wait_ms > 0 && min_bytes > 0;
-        let mut woken = Box::pin(cx.connection.fetch_waiter.woken());
-        if may_wait {
-            // Before it is looked at what has happened so far.
-            woken.as_mut().enable();
-            cx.connection.fetch_waiter.arm(min_bytes);
-        }
-        let (plan, mut pass) = match plan_fetch(&cx, &request) {
+        let stream = follower.filter(|_| cx.version >= REPLICA_STATE_FROM).and_then(|(node, _)| {
+            let stream = StreamRequest::decode(&request.unknown_tagged_fields)?;
+            let may_wait = request.max_wait_ms > 0 && min_bytes > 0;
+            Some((stream, cx.connection.fetch_stream.on_request(&cx, node, stream, may_wait)))
+        });
+        let turn = stream.map(|(_, turn)| turn);
+        let mut wait = FetchWait::arm(&cx, wait_ms(turn, request.max_wait_ms), min_bytes);
+        wait.is_idle = follower.is_some() && request.topics.is_empty();
+        let (plan, pass, unread) = match plan_fetch(&cx, &request, stream) {
             Ok(planned) => planned,
             Err(error) => {
-                return Answer::Ready(fetch_response::encode(&cx, error, 0, Vec::new(), &[]));
+                return Answer::Ready(fetch_response::encode(&cx, error, 0, Vec::new(), &Trailer::default()));
             }
         };
-        let now_or_never = !may_wait || (pass.targets.is_empty() && pass.session.is_none());
-        let is_done =
-            move |reads: &FetchReads| (now_or_never && !reads.has_only_remote()) || reads.satisfy(min_bytes);
-        let reads = pass.read_all(client(&cx, !now_or_never), true);
-        let is_deferred = reads.is_cold || reads.has_only_remote() || reads.remote_deadline().is_some();
-        if !is_deferred {
-            if is_done(&reads) {
-                return Answer::Ready(answer(&cx, &plan, &pass, reads));
-            }
-            cx.connection.fetch_waiter.found(reads.bytes);
+        let Some(turn) = turn else { return fetch_wait::serve(cx, wait, Reply { plan, stream: None }, pass) };
+        if let (Some(follower), Some(session)) = (follower, pass.session) {
+            let (version, correlation_id, bytes_max) = (cx.version, cx.correlation_id, pass.bytes_max);
+            cx.connection.fetch_stream.stand(StandingFetch {
+                version,
+                correlation_id,
+                follower,
+                session,
+                bytes_max,
+                min_bytes,
+            });
         }
-        // It would take room in every fetch that waits.
-        let deferred = is_deferred.then(|| Box::new(reads));
-        let is_follower = pass.follower.is_some();
-        let is_idle = is_follower && request.topics.is_empty();
-        let wait = if is_idle { aligned_wait(cx.broker.clock.now(), request.max_wait_ms) } else { wait };
-        let mut deadline = Instant::now() + wait;
-        // It is a part of the request, whose memory would be kept for as long as the client likes to wait.
-        cx.client_id = StrBytes::from_static_str(cx.copier_id().unwrap_or_default());
-        let mut parked = Parked::new(cx, pass);
-        let answer = Box::pin(async move {
-            let waiter = Arc::clone(&parked.cx.connection.fetch_waiter);
-            if let Some(mut reads) = deferred {
-                if reads.is_cold {
-                    Box::pin(parked.pass.read_cold(client(&parked.cx, !now_or_never), &mut reads)).await;
-                }
-                if is_done(&reads) {
-                    return Some(Box::pin(parked.finish(&plan, *reads)).await);
-                }
-                waiter.found(reads.bytes);
-                if reads.has_only_remote() {
-                    // `remote.fetch.max.wait.ms` replaces the client's wait, even one of zero.
-                    let tiering = parked.cx.broker.replicas.tiering();
-                    deadline = tiering.map_or(deadline, |it| Instant::now() + it.settings().fetch_wait);
-                    if now_or_never {
-                        // The first pass has not registered the waiter, so a second one follows at once.
-                        woken.as_mut().enable();
-                        waiter.arm(0);
-                        waiter.found(1);
-                    }
-                }
-            }
-            loop {
-                let woken_in_time = waiter.wait(woken.as_mut(), deadline).await;
-                if woken_in_time && is_follower {
-                    let_others_append().await;
-                }
-                let in_time = woken_in_time && !waiter.is_over();
-                if in_time {
-                    woken.set(waiter.woken());
-                    woken.as_mut().enable();
-                    waiter.arm(min_bytes);
-                }
-                let in_time = fetch_targets::refresh(&parked.cx, &mut parked.pass, !in_time) && in_time;
-                let mut reads = parked.pass.read_all(client(&parked.cx, in_time), false);
-                if reads.is_cold {
-                    reads = Box::pin(parked.read_cold(reads, in_time)).await;
-                }
-                if !in_time || is_done(&reads) {
-                    if reads.remote_deadline().is_some() {
-                        return Some(Box::pin(parked.finish(&plan, reads)).await);
-                    }
-                    parked.is_over = true;
-                    return Some(answer(&parked.cx, &plan, &parked.pass, reads));
-                }
-                waiter.found(reads.bytes);
-            }
-        });
-        Answer::Later { answer, wait: Wait::Parked }
+        pass.count_report(&unread);
+        match turn {
+            Turn::Respond(limits) => serve_streamed(cx, wait, plan, pass, limits),
+            Turn::After(at) => continue_at(Arc::clone(&cx.broker), Arc::clone(&cx.connection), at),
+            Turn::Closed | Turn::Superseded => Answer::Nothing,
+        }
     }
 }
 
-fn client(cx: &RequestContext, waits: bool) -> FetchClient<'_> {
-    FetchClient { waiter: &cx.connection.fetch_waiter, listener: &cx.connection.listener.name, waits }
-}
-
-/// The time until the wall clock reaches the next multiple of `wait_ms`. The idle fetches that a broker serves, and those that it sends,
-/// then end together and share their wake-ups.
-fn aligned_wait(now: Ms, wait_ms: i32) -> Duration {
-    let period = Ms::from(wait_ms.max(1));
-    Duration::from_millis((period - now.rem_euclid(period)).unsigned_abs())
-}
-
-/// Lets whoever is ready to append do so before a follower is answered: an answer costs both brokers as much with one batch as with many.
-/// In the first turn those run who are ready, and it is seen which requests have arrived; in the second these run.
-async fn let_others_append() {
-    for _ in 0..2 {
-        tokio::task::yield_now().await;
+impl Fetch {
+    /// Serves the latest request of the connection's stream again, behind the responses that it has had.
+    pub(crate) fn continue_stream(broker: &Arc<Broker>, connection: &Arc<ConnectionInfo>) -> Answer {
+        let (broker, connection) = (Arc::clone(broker), Arc::clone(connection));
+        let (standing, limits) = match connection.fetch_stream.standing() {
+            Some((standing, Turn::Respond(limits))) => (standing, limits),
+            Some((_, Turn::After(at))) => return continue_at(broker, connection, at),
+            Some((_, Turn::Closed | Turn::Superseded)) | None => return Answer::Nothing,
+        };
+        let StandingFetch {
+            version,
+            correlation_id,
+            follower,
+            session: (id, next_epoch),
+            bytes_max,
+            min_bytes,
+        } = standing;
+        let client_id = StrBytes::default();
+        let cx = RequestContext {
+            broker,
+            connection,
+            api_key: Fetch::KEY,
+            version,
+            correlation_id,
+            client_id,
+            cost: 0,
+            budget: None,
+        };
+        let wait =
+            FetchWait::arm(&cx, wait_ms(Some(Turn::Respond(limits)), CONTINUATION_WAIT_MS), min_bytes.max(1));
+        let mut sessions = cx.broker.fetch_sessions.of(id).lock();
+        let Some(session) = sessions.get_mut(id).filter(|session| session.next_epoch() == next_epoch) else {
+            // The follower's next request gets the error.
+            return Answer::Nothing;
+        };
+        let news = session.news().cloned();
+        drop(sessions);
+        let mut pass = FetchPlan {
+            session: Some((id, next_epoch)),
+            news,
+            has_report: false,
+            ..new_pass(&cx, bytes_max, Some(follower))
+        };
+        fetch_targets::refresh(&cx, &mut pass, false);
+        serve_streamed(cx, wait, Plan::Incremental(id), pass, limits)
     }
 }
 
-/// A fetch that waits. Given up before its time, it leaves nothing at the partitions: many clients may go away from
-/// partitions where nothing ever happens.
-struct Parked {
+fn wait_ms(turn: Option<Turn>, requested: i32) -> i32 {
+    match turn {
+        None | Some(Turn::Respond(ResponseLimits { is_due: false, .. })) => requested,
+        Some(_) => 0,
+    }
+}
+
+fn continue_at(broker: Arc<Broker>, connection: Arc<ConnectionInfo>, at: Instant) -> Answer {
+    let answer = Box::pin(async move {
+        match connection.fetch_stream.unless_superseded(pin!(sleep_until(at))).await {
+            Some(()) => Fetch::continue_stream(&broker, &connection).late().await,
+            None => Some(Response::nothing()),
+        }
+    });
+    Answer::Later { answer, wait: Wait::Parked }
+}
+
+fn serve_streamed(
     cx: RequestContext,
-    pass: FetchPlan,
-    is_over: bool,
+    wait: FetchWait,
+    plan: Plan,
+    mut pass: FetchPlan,
+    limits: ResponseLimits,
+) -> Answer {
+    let for_targets =
+        STREAMED_BYTES_PER_TARGET.saturating_mul(pass.targets.len() as u32).min(pass.bytes_max / 2);
+    pass.bytes_max = limits.bytes_max.map_or(0, |bytes| bytes.max(for_targets).min(pass.bytes_max));
+    (pass.allows_records, pass.is_streamed) = (limits.bytes_max.is_some(), limits.is_streamed);
+    fetch_wait::serve(cx, wait, Reply { plan, stream: Some(limits) }, pass)
 }
 
-impl Parked {
-    fn new(cx: RequestContext, pass: FetchPlan) -> Parked {
-        if let Some((node, _)) = pass.follower {
-            cx.broker.replicas.follower_waits().add(node, &cx.connection.fetch_waiter);
-        }
-        Parked { cx, pass, is_over: false }
-    }
-
-    /// Takes `reads` by value, so that they are stored in this future and not in that of every waiting fetch.
-    async fn read_cold(&mut self, mut reads: FetchReads, waits: bool) -> FetchReads {
-        self.pass.read_cold(client(&self.cx, waits), &mut reads).await;
-        reads
-    }
-
-    /// The response, with the remote reads that are about to finish.
-    async fn finish(&mut self, plan: &Plan, mut reads: FetchReads) -> Response {
-        self.pass.read_remote(client(&self.cx, false), &mut reads).await;
-        self.is_over = true;
-        answer(&self.cx, plan, &self.pass, reads)
-    }
-}
-
-impl Drop for Parked {
-    fn drop(&mut self) {
-        if self.pass.follower.is_some() {
-            self.cx.broker.replicas.follower_waits().remove(&self.cx.connection.fetch_waiter);
-        }
-        if self.is_over {
-            return;
-        }
-        for partition in self.pass.targets.iter().filter_map(|target| target.found.as_ref().ok()) {
-            partition.forget_waiter(&self.cx.connection.fetch_waiter);
-        }
+/// A pass without partitions and without a session.
+fn new_pass(cx: &RequestContext, bytes_max: u32, follower: Option<(NodeId, BrokerEpoch)>) -> FetchPlan {
+    FetchPlan {
+        targets: Vec::new(),
+        bytes_max,
+        isolation: Isolation::ReadUncommitted,
+        follower,
+        from_any_replica: cx.version >= RACK_FROM,
+        rack: None,
+        news: None,
+        session: None,
+        metadata_offset: None,
+        has_report: true,
+        allows_records: true,
+        is_streamed: false,
     }
 }
 
@@ -222,8 +215,13 @@ fn each_once(mut targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     targets
 }
 
-/// What the request wants, by itself or as part of its session.
-fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, FetchPlan), ErrorCode> {
+/// What the request wants, by itself or as part of its session. The list has the partitions that are not read where their follower has
+/// reported, at that position.
+fn plan_fetch(
+    cx: &RequestContext,
+    request: &FetchRequest,
+    stream: Option<(StreamRequest, Turn)>,
+) -> Result<(Plan, FetchPlan, Vec<FetchTarget>), ErrorCode> {
     let by_id = cx.version >= TOPIC_ID_FROM;
     let key = |name: &str, id: uuid::Uuid, partition| FetchKey {
         topic: (!by_id).then(|| Arc::from(name)),
@@ -267,16 +265,11 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
     }
     let plan = sessions.plan(id, epoch, fetcher, added.clone(), forgotten, now);
     let mut pass = FetchPlan {
-        targets: Vec::new(),
-        bytes_max,
         isolation: Isolation::from_level(request.isolation_level),
-        follower,
-        from_any_replica: cx.version >= RACK_FROM,
         rack: (follower.is_none() && cx.broker.config.rack_aware_reads && !request.rack_id.is_empty())
             .then(|| request.rack_id.to_string()),
-        news: None,
-        session: None,
         metadata_offset,
+        ..new_pass(cx, bytes_max, follower)
     };
     let session = match plan {
         Plan::Refused(error) => return Err(error),
@@ -296,7 +289,7 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
         drop(sessions);
         let targets = added.enumerate().map(|(slot, (key, wanted))| resolver.target(slot, key, wanted));
         pass.targets = each_once(targets.collect());
-        return Ok((plan, pass));
+        return Ok((plan, pass, Vec::new()));
     };
     pass.session = Some((id, session.next_epoch()));
     pass.news = session.news().cloned();
@@ -315,14 +308,31 @@ fn plan_fetch(cx: &RequestContext, request: &FetchRequest) -> Result<(Plan, Fetc
         session.check_conditions(conditions, sequence, now);
         changed.into_iter().for_each(|slot| session.mark_due(slot));
     }
-    pass.targets =
-        session.due().map(|(slot, key, wanted)| resolver.target(slot, key.clone(), *wanted)).collect();
-    Ok((plan, pass))
+    // A request that is not part of a stream follows every earlier response.
+    session.progress().on_processed(stream.map_or(u32::MAX, |(request, _)| request.processed));
+    let (turn, mut unread) = (stream.map(|(_, turn)| turn), Vec::new());
+    if turn == Some(Turn::Superseded) {
+        return Ok((plan, pass, unread));
+    }
+    let responds = matches!(turn, None | Some(Turn::Respond(_)));
+    pass.targets.reserve_exact(if responds { session.due().len() } else { 0 });
+    for (slot, key, wanted, next) in session.due_reads() {
+        let mut target = || resolver.target(slot, key.clone(), *wanted);
+        match next {
+            NextRead::Reported if responds => pass.targets.push(target()),
+            NextRead::Ahead(next) if responds => {
+                pass.targets.push(target().ahead(next));
+                unread.push(target());
+            }
+            NextRead::Reported | NextRead::Ahead(_) | NextRead::Paused => unread.push(target()),
+        }
+    }
+    Ok((plan, pass, unread))
 }
 
 /// The response to a client that fetches as a node without CLUSTER_ACTION. No partition and no session is touched.
 fn not_a_node(cx: &RequestContext, request: &FetchRequest) -> Response {
-    let failed = |error| fetch_response::encode(cx, error, 0, Vec::new(), &[]);
+    let failed = |error| fetch_response::encode(cx, error, 0, Vec::new(), &Trailer::default());
     let (request_error, partition_error) = match cx.connection.listener.is_controller {
         // Kafka repeats a request's error for each partition only in the versions without topic ids.
         true if cx.version >= TOPIC_ID_FROM => return failed(ErrorCode::ClusterAuthorizationFailed),
@@ -340,24 +350,13 @@ fn not_a_node(cx: &RequestContext, request: &FetchRequest) -> Response {
             .map(|p| (p.partition, PartitionRead::failed(partition_error)))
             .collect(),
     });
-    fetch_response::encode(cx, request_error, 0, topics.collect(), &[])
+    fetch_response::encode(cx, request_error, 0, topics.collect(), &Trailer::default())
 }
 
 /// The most bytes of records that the answer may have, but for a first batch that is larger.
 fn bytes_max(cx: &RequestContext, request: &FetchRequest) -> u32 {
     let allowed = (request.max_bytes.max(0) as usize).min(cx.broker.config.fetch_max_bytes) as u32;
     allowed.min(cx.fetch_quota_bytes_max())
-}
-
-/// Who leads a partition that this broker has no replica of, as the metadata have it, so that the client goes on there at once (KIP-951).
-fn leader_elsewhere(cx: &RequestContext, key: &FetchKey, error: ErrorCode) -> Option<(NodeId, LeaderEpoch)> {
-    if error != ErrorCode::NotLeaderOrFollower {
-        return None;
-    }
-    let image = cx.broker.image();
-    let partition = image.topics().get_by_id(key.topic_id)?.partition(key.partition)?;
-    let is_other = partition.leader >= 0 && partition.leader != cx.broker.config.node_id;
-    is_other.then_some((partition.leader, partition.leader_epoch))
 }
 
 /// Why a fetch is not looked at: a follower of another cluster.
@@ -382,114 +381,11 @@ fn synced_end_offset(tagged: &BTreeMap<i32, Bytes>) -> Option<Offset> {
     field.try_into().ok().map(Offset::from_be_bytes)
 }
 
-/// The answer, with what the plan leaves in it.
-fn answer(cx: &RequestContext, plan: &Plan, pass: &FetchPlan, reads: FetchReads) -> Response {
-    if !cx.admit_fetch(reads.bytes as u64) {
-        fetch_outcome::attribute_throttle(cx, &pass.targets, &reads.reads);
-        return throttled(cx, plan);
-    }
-    fetch_outcome::record(
-        cx,
-        pass.targets.iter().map(|target| target.found.as_deref().ok()).zip(&reads.reads),
-    );
-    let mut topics: Vec<TopicAnswer<'_>> = Vec::new();
-    let mut leaders_differ = false;
-    let (id, only_news) = match plan {
-        Plan::Full(id) => (*id, false),
-        Plan::Incremental(id) => (*id, true),
-        Plan::Sessionless | Plan::Refused(_) => (0, false),
-    };
-    let mut sessions = (id != 0).then(|| cx.broker.fetch_sessions.of(id).lock());
-    let mut session = sessions.as_mut().and_then(|sessions| sessions.get_mut(id));
-    for (target, mut read) in pass.targets.iter().zip(reads.reads) {
-        if read.error.is_err() && pass.follower.is_none() {
-            fetch_outcome::record_failure(cx, target, read.error);
-        }
-        if let Err(error) = target.found {
-            read.current_leader = leader_elsewhere(cx, &target.key, error);
-        }
-        if let Some(session) = &mut session {
-            // A superseded fetch must not hide a partition from its successor.
-            let is_idle = read.is_quiet && pass.session == Some((id, session.next_epoch()));
-            let is_news = session.record_result(target.slot, &target.key, &told(&read), is_idle);
-            if only_news && !is_news {
-                continue;
-            }
-        }
-        leaders_differ |= read.current_leader.is_some();
-        let key = &target.key;
-        let topic = key.topic.as_deref().unwrap_or_default();
-        match topics.last_mut() {
-            Some(last) if last.topic_id == key.topic_id && last.topic == topic => {
-                last.partitions.push((key.partition, read));
-            }
-            _ => topics.push(TopicAnswer {
-                topic,
-                topic_id: key.topic_id,
-                partitions: vec![(key.partition, read)],
-            }),
-        }
-    }
-    drop(sessions);
-    let endpoints = if leaders_differ { node_endpoints(cx, &topics) } else { Vec::new() };
-    fetch_response::encode(cx, ErrorCode::None, id, topics, &endpoints)
-}
-
-/// The empty response to a throttled fetch. An existing session records nothing as sent. A new one is dropped, because clients start
-/// over after an empty full response.
-fn throttled(cx: &RequestContext, plan: &Plan) -> Response {
-    let session_id = match *plan {
-        Plan::Incremental(id) => id,
-        Plan::Full(id) => {
-            cx.broker.fetch_sessions.of(id).lock().remove(id);
-            0
-        }
-        Plan::Sessionless | Plan::Refused(_) => 0,
-    };
-    fetch_response::encode(cx, ErrorCode::None, session_id, Vec::new(), &[])
-}
-
-fn told(read: &PartitionRead) -> Told {
-    Told {
-        high_watermark: read.high_watermark,
-        log_start_offset: read.log_start_offset,
-        record_bytes: u64::from(read.records_len()),
-        has_news: read.is_urgent(),
-    }
-}
-
-/// Where the leaders can be reached that the answer names (KIP-951).
-fn node_endpoints(cx: &RequestContext, topics: &[TopicAnswer<'_>]) -> Vec<NodeEndpoint> {
-    let leaders = topics.iter().flat_map(|t| &t.partitions).filter_map(|(_, read)| read.current_leader);
-    let mut ids: Vec<_> = leaders.map(|(id, _epoch)| id).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    let image = cx.broker.image();
-    let mut endpoints = Vec::new();
-    for id in ids {
-        let Some(broker) = image.brokers().get(id) else { continue };
-        let Some(endpoint) = broker.endpoint(&cx.connection.listener.name) else { continue };
-        endpoints.push(NodeEndpoint {
-            id,
-            host: Bytes::copy_from_slice(endpoint.host.as_bytes()),
-            port: i32::from(endpoint.port),
-            rack: broker.rack.as_ref().map(|rack| Bytes::copy_from_slice(rack.as_bytes())),
-        });
-    }
-    endpoints
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::replica::leader_messages::fetch_request;
     use crate::replica::{FetchedFrom, FollowerFetchRequest};
-
-    #[test]
-    fn idle_waits_end_together_and_never_exceed_the_requested_one() {
-        let ends = [1000, 1001, 1499, 1500].map(|now| now + aligned_wait(now, 500).as_millis() as Ms);
-        assert_eq!(ends, [1500, 1500, 1500, 2000]);
-    }
 
     #[test]
     fn followers_are_told_from_consumers() {

@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::api::response::{Written, begin_frame};
 use crate::api::{RequestContext, Response};
-use crate::replica::PartitionRead;
+use crate::replica::{PartitionRead, STREAM_TAG, StreamResponse};
 use crate::schema::codec::put_varint;
 use crate::storage::FileSlice;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
@@ -43,13 +43,20 @@ pub(super) struct NodeEndpoint {
     pub(super) rack: Option<Bytes>,
 }
 
+/// The tagged fields of a response.
+#[derive(Default)]
+pub(super) struct Trailer {
+    pub(super) endpoints: Vec<NodeEndpoint>,
+    pub(super) stream: Option<StreamResponse>,
+}
+
 /// Writes the answer of a whole fetch.
 pub(super) fn encode(
     cx: &RequestContext,
     error: ErrorCode,
     session_id: i32,
     topics: Vec<TopicAnswer<'_>>,
-    endpoints: &[NodeEndpoint],
+    trailer: &Trailer,
 ) -> Response {
     let partitions: usize = topics.iter().map(|t| t.partitions.len()).sum();
     let lengths = topics.iter().flat_map(|t| &t.partitions).map(|(_, read)| read.records_len() as usize);
@@ -60,11 +67,11 @@ pub(super) fn encode(
     let header_version = i16::from(cx.version >= FLEXIBLE_FROM);
     let mut writer = Writer {
         version: cx.version,
-        buffer: begin_frame(cx, header_version, 32 + partitions * PARTITION_BYTES + inline_budget),
+        buffer: begin_frame(cx, header_version, 48 + partitions * PARTITION_BYTES + inline_budget),
         inline_budget,
         written: Written::default(),
     };
-    writer.message(error, session_id, topics, endpoints);
+    writer.message(error, session_id, topics, trailer);
     writer.written.finish(writer.buffer)
 }
 
@@ -90,7 +97,7 @@ impl Writer {
         error: ErrorCode,
         session_id: i32,
         topics: Vec<TopicAnswer<'_>>,
-        endpoints: &[NodeEndpoint],
+        trailer: &Trailer,
     ) {
         self.buffer.put_i32(0); // throttle time
         if self.version >= 7 {
@@ -110,7 +117,7 @@ impl Writer {
             }
             self.no_tags();
         }
-        self.endpoints(endpoints);
+        self.trailer(trailer);
     }
 
     fn partition(&mut self, index: PartitionIndex, read: PartitionRead) {
@@ -195,11 +202,27 @@ impl Writer {
         }
     }
 
-    fn endpoints(&mut self, endpoints: &[NodeEndpoint]) {
-        if self.version < NODE_ENDPOINTS_FROM || endpoints.is_empty() {
-            self.no_tags();
+    fn trailer(&mut self, Trailer { endpoints, stream }: &Trailer) {
+        if self.version < FLEXIBLE_FROM {
             return;
         }
+        let has_endpoints = self.version >= NODE_ENDPOINTS_FROM && !endpoints.is_empty();
+        put_varint(&mut self.buffer, u32::from(has_endpoints) + u32::from(stream.is_some()));
+        if has_endpoints {
+            self.endpoints(endpoints);
+        }
+        if let Some(stream) = stream {
+            self.tagged_field(STREAM_TAG.unsigned_abs(), &stream.encode());
+        }
+    }
+
+    fn tagged_field(&mut self, tag: u32, field: &[u8]) {
+        put_varint(&mut self.buffer, tag);
+        put_varint(&mut self.buffer, field.len() as u32);
+        self.buffer.put_slice(field);
+    }
+
+    fn endpoints(&mut self, endpoints: &[NodeEndpoint]) {
         let message = std::mem::take(&mut self.buffer);
         self.array(endpoints.len());
         for node in endpoints {
@@ -213,10 +236,7 @@ impl Writer {
             self.no_tags();
         }
         let field = std::mem::replace(&mut self.buffer, message);
-        put_varint(&mut self.buffer, 1);
-        put_varint(&mut self.buffer, 0);
-        put_varint(&mut self.buffer, field.len() as u32);
-        self.buffer.put_slice(&field);
+        self.tagged_field(0, &field);
     }
 
     fn array(&mut self, len: usize) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::access::{authorized_topic, check_topic};
 use crate::api::RequestContext;
 use crate::replica::fetch_session::{FetchKey, Session, Wanted};
-use crate::replica::{FetchPlan, FetchTarget, Partition, TopicReplicas};
+use crate::replica::{FetchPlan, FetchTarget, NextRead, Partition, TopicReplicas};
 use crate::security::acl::Operation;
 use crate::types::{ErrorCode, Offset, PartitionIndex, TopicId};
 
@@ -91,20 +91,21 @@ pub(super) fn refresh(cx: &RequestContext, pass: &mut FetchPlan, has_timed_out: 
 }
 
 /// Adds the partitions that have become due during the wait.
-fn add_due(cx: &RequestContext, pass: &mut FetchPlan, session: &Session) {
+fn add_due(cx: &RequestContext, pass: &mut FetchPlan, session: &mut Session) {
     let is_consumer = pass.follower.is_none();
     let mut resolver = TargetResolver::new(cx, is_consumer && cx.has_authorizer());
     // The existing targets are in the session's order.
     let mut known = std::mem::take(&mut pass.targets).into_iter().peekable();
     let mut targets = Vec::with_capacity(session.due().len());
-    for (slot, key, wanted) in session.due() {
+    for (slot, key, wanted, next) in session.due_reads().filter(|(.., next)| *next != NextRead::Paused) {
         targets.push(known.next_if(|target| target.slot == slot).unwrap_or_else(|| {
             let found = resolver.find(key).map_err(|error| match error {
                 // This is the error of every partition that is deleted while a fetch waits for it.
                 ErrorCode::UnknownTopicId if is_consumer => ErrorCode::UnknownTopicOrPartition,
                 other => other,
             });
-            FetchTarget::new(slot, key.clone(), *wanted, found)
+            let target = FetchTarget::new(slot, key.clone(), *wanted, found);
+            if let NextRead::Ahead(next) = next { target.ahead(next) } else { target }
         }));
     }
     pass.targets = targets;

@@ -43,6 +43,12 @@ pub(super) const ADMIN_CLIENT: &str = "__admin_client";
 /// wait for where a partition has one replica, and here the disk takes its time.
 pub(super) const ACKS_WAIT_MIN: Duration = Duration::from_millis(500);
 
+/// How long a produce waits for the new leader to copy the last records of the previous one. Clients with few retries would use them up
+/// within a second, and some give up on a response after 10 s.
+const HANDOVER_WAIT: Duration = Duration::from_secs(5);
+/// The same if other producers may be waiting for the request's memory.
+const SCARCE_HANDOVER_WAIT: Duration = Duration::from_secs(1);
+
 /// Key 0.
 pub struct Produce;
 
@@ -114,6 +120,8 @@ struct Writes {
     wait: ProduceWaitSlot,
     /// Set once the request has a batch for the forwarder.
     mirrored: Option<Box<MirroredProduce>>,
+    /// False once the request has waited for handovers as long as it may.
+    awaits_handover: bool,
 }
 
 /// The batch of one partition.
@@ -158,6 +166,8 @@ enum Pause {
     Validate(PendingValidation),
     /// The partition's disk does not respond.
     Stalled(Arc<Partition>, Acks),
+    /// This broker leads the partition once it has the last records of the previous leader.
+    Handover(Arc<Partition>),
     /// The forwarder has no memory left for the batch.
     Reserve { memory: Arc<tokio::sync::Semaphore>, bytes: usize, plan: Box<AppendPlan> },
 }
@@ -175,7 +185,13 @@ impl Producing {
     ) -> Producing {
         let mut response = ProduceResponse::default();
         response.responses.reserve_exact(request.topic_data.len());
-        let writes = Writes { verified, count: 0, wait: ProduceWaitSlot::default(), mirrored: None };
+        let writes = Writes {
+            verified,
+            count: 0,
+            wait: ProduceWaitSlot::default(),
+            mirrored: None,
+            awaits_handover: true,
+        };
         let sampled_at = (cx.correlation_id % LATENCY_SAMPLING == 0).then(Instant::now);
         Producing { cx, request, rejected, response, writes, sampled_at }
     }
@@ -216,7 +232,7 @@ impl Producing {
 
     /// Waits out each pause, and continues with the batch that caused it.
     async fn resume(mut self, mut pause: Pause) -> Answer {
-        let mut stall_deadline = None;
+        let (mut stall_deadline, mut handover_deadline) = (None, None);
         loop {
             let validated = match pause {
                 Pause::Yield => {
@@ -235,6 +251,18 @@ impl Producing {
                     let message = || Some("the log directory does not respond".to_owned());
                     timed_out
                         .then(|| Err(AppendError { message: message(), ..ErrorCode::RequestTimedOut.into() }))
+                }
+                Pause::Handover(partition) => {
+                    let is_scarce = self.cx.connection.holds_scarce_memory.load(Ordering::Relaxed);
+                    let wait = acks_timeout(&self.request).min(if is_scarce {
+                        SCARCE_HANDOVER_WAIT
+                    } else {
+                        HANDOVER_WAIT
+                    });
+                    let deadline = *handover_deadline.get_or_insert_with(|| Instant::now() + wait);
+                    self.writes.awaits_handover =
+                        timeout_at(deadline, partition.until_taken_over()).await.is_ok();
+                    None
                 }
                 Pause::Reserve { memory, bytes, plan } => {
                     if let Some(mirrored) = &mut self.writes.mirrored {
@@ -317,6 +345,9 @@ impl<'a> Batch<'a> {
         writes: &mut Writes,
     ) -> Result<Appended, Stop> {
         let (partition, acks) = self.resolve(topic)?;
+        if writes.awaits_handover && validated.is_none() && partition.is_taking_over() {
+            return Err(Stop::Paused(Pause::Handover(partition)));
+        }
         self.check(&partition, acks, &mut validated)?;
         let now = self.cx.broker.clock.now();
         // An invalid batch goes on, because leadership errors take precedence.

@@ -1,6 +1,7 @@
 //! The part of a produce that the forwarder carries out. See `docs/architecture/mirror-log.md`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -41,6 +42,7 @@ impl MirroredProduce {
             Ok(ms @ 1..) if request.acks != 0 => Duration::from_millis(ms).clamp(ACKS_WAIT_MIN, TIMEOUT_MAX),
             _ => TIMEOUT_DEFAULT,
         };
+        cx.connection.forwards_produces.store(true, Ordering::Relaxed);
         let now = Instant::now();
         let memory_wait = timeout.min(MEMORY_WAIT_MAX).min(cx.connection.scarce_wait_max());
         let (deadline, memory_deadline) = (now + timeout, now + memory_wait);

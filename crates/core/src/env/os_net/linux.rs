@@ -32,6 +32,20 @@ pub(super) fn restore_pacing(stream: &TcpStream, peer: SocketAddr, usual: &str) 
     }
 }
 
+/// Restarts BBR, which keeps its congestion window.
+///
+/// Every 10 s, BBR limits a connection to four packets in flight for at least 200 ms, to measure the round trip without its own queue. On a
+/// long link that delays 3% of all records by up to a round trip. A restart begins the 10 s again. Other algorithms do not drain.
+pub(super) fn postpone_drain(stream: &TcpStream) -> io::Result<()> {
+    let algorithm = tcp_congestion(stream)?;
+    if algorithm.starts_with("bbr") {
+        // Setting the current algorithm again does nothing. Every process may set the system's default.
+        set_tcp_congestion(stream, UNPACED)?;
+        set_tcp_congestion(stream, &algorithm)?;
+    }
+    Ok(())
+}
+
 pub(super) fn try_write(stream: &TcpStream, parts: &[IoSlice<'_>], more_follows: bool) -> io::Result<usize> {
     let mut flags = SendFlags::NOSIGNAL;
     flags.set(SendFlags::MORE, more_follows);

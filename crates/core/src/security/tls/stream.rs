@@ -408,6 +408,10 @@ impl<S: Side> Conn for TlsStream<S> {
         self.conn.hold_packets(holds);
     }
 
+    fn note_no_queue(&self) {
+        self.conn.note_no_queue();
+    }
+
     fn set_send_buffer(&self, bytes: usize) -> io::Result<()> {
         self.conn.set_send_buffer(bytes)
     }

@@ -17,9 +17,6 @@ use uuid::Uuid;
 use crate::env::net::BoxFuture;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
-/// The fetcher slot whose connection is used. It is the last one, so that the requests do not queue behind a long poll.
-pub(in crate::replica) const SLOT: u32 = 31;
-
 /// The most partitions in one request.
 pub(in crate::replica) const QUERIES_MAX: usize = 1000;
 

@@ -7,7 +7,7 @@ use super::deferred_leader::DeferredLeader;
 use super::handover::{Handover, previous_leaders};
 use super::tail_recovery::TailRecovery;
 use crate::metadata::Partition as Registration;
-use crate::replica::compaction::peers::SLOT;
+use crate::replica::following::leader_endpoint::SIDE_SLOT;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role, State};
 use crate::types::NodeId;
@@ -52,7 +52,7 @@ pub(in crate::replica) fn assign_role(
     }
     let (epoch, clock) = (registration.leader_epoch, Arc::clone(&replicas.env.clock));
     let leader = DeferredLeader { partition: Arc::clone(partition), epoch, clock };
-    let endpoint = |&node: &NodeId| (node, fetchers.endpoint(node, SLOT));
+    let endpoint = |&node: &NodeId| (node, fetchers.endpoint(node, SIDE_SLOT));
     match deferral {
         Deferral::TailRecovery => {
             let others = registration.replicas.iter().filter(|&&node| node != replicas.node_id);

@@ -8,13 +8,17 @@
 //! 2. fetches up to that offset;
 //! 3. begins to lead. Until then no replica truncates, because none gets a response from a leader.
 //!
+//! Produces wait for that at both brokers, so that they neither fail nor are written twice.
+//!
 //! The requests are those of [`super::tail_recovery`]. The controller does not delete the previous leader's replica meanwhile, and a
 //! broker that shuts down keeps serving them. A leader that was fenced is not waited for, and one that has left the ISR because of its disk
 //! only briefly.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -26,15 +30,19 @@ use crate::config::topic::Durability;
 use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::following::leader_endpoint::{FetchedPartition, LeaderEndpoint};
 use crate::replica::manager::ReplicaManager;
-use crate::replica::partition::{Partition, State};
+use crate::replica::partition::{LOCK_ATTEMPTS, Partition, State};
 use crate::replica::shared::Shared;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
 /// The time for the handover from a leader that has left the ISR. A full, slow or corrupt disk can still be read, but a hung one cannot.
 const FAULTY_DISK_WAIT: Duration = Duration::from_secs(1);
-/// A replica that has copied for this long lets a more advanced one lead.
+/// How often a replica that is still copying checks whether a more advanced one should lead.
 const STEP_ASIDE_AFTER: Duration = Duration::from_secs(2);
-/// Requests wait this long for a handover, which usually takes one or two round trips. A client that is rejected backs off for longer.
+/// A replica that was elected on request stays the leader if the rest of its copy takes at most this long.
+const REQUESTED_COPY_MAX: Duration = Duration::from_secs(10);
+/// A copy that has received nothing yet is expected to take this many times as long as it has.
+const UNSTARTED_FACTOR: f64 = 6.0;
+/// Reads wait this long for a handover, which usually takes one or two round trips. A client that is rejected backs off for longer.
 const REQUESTS_WAIT: Duration = Duration::from_millis(100);
 /// The pause before a request is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -103,6 +111,7 @@ impl Handover {
         // The previous leaders can be asked to step down at the same time.
         partition.shared().predecessors.begin();
         partition.state_lock().begin_role_change();
+        partition.published_role().begin_handover();
         let own_end = partition.log_offsets().1;
         let handover = Handover { leader, isr, began: Instant::now() };
         partition.shared().tasks.clone().spawn("leader handover", async move {
@@ -112,36 +121,31 @@ impl Handover {
             if !is_done {
                 running.await;
             }
+            partition.state_lock().end_handover();
         });
     }
 
     async fn run(&self, mut own_end: Offset, sources: &[Source]) {
         let name = self.leader.partition.name();
+        let mut longest: Option<(Offset, NodeId)> = None;
         for source in sources {
             let node = source.0;
             match self.log_end_of(source).await {
                 Some(end) => {
-                    // Under load even a follower that keeps up lacks the last few records.
-                    let nearly_all = end - end.saturating_sub(own_end) / 4;
+                    let (missing, copied_to) = (own_end..end, AtomicI64::new(own_end));
                     let copying = async {
-                        while own_end < end
-                            && let Some(next) = self.copy_from(source).await
-                        {
+                        while own_end < end {
+                            let Some(next) = self.copy_from(source).await else { break };
                             own_end = next;
+                            copied_to.store(next, Ordering::Relaxed);
                         }
                     };
                     tokio::select! {
                         biased;
                         () = copying => {}
-                        never = self.step_aside_if_slow(node, nearly_all) => match never {},
+                        never = self.step_aside_if_slow(node, missing, &copied_to) => match never {},
                     }
-                    if own_end < end && self.is_current() {
-                        tracing::warn!(
-                            "Leading {name} without offsets {own_end} to {} of broker {node}, which could not be fetched. Records \
-                             among them that were acknowledged with acks=1 are lost",
-                            end - 1
-                        );
-                    }
+                    longest = longest.max(Some((end, node)));
                 }
                 None if self.is_current() => tracing::info!(
                     "Leading {name} from offset {own_end}: broker {node}, which may have led it last, did not report its log end offset"
@@ -149,17 +153,48 @@ impl Handover {
                 None => {}
             }
         }
+        if let Some((end, node)) = longest.filter(|(end, _)| own_end < *end && self.is_current()) {
+            tracing::warn!(
+                "Leading {name} without offsets {own_end} to {} of broker {node}, which could not be fetched. Records among them that \
+                 were acknowledged with acks=1 are lost",
+                end - 1
+            );
+        }
         let leader = self.leader.clone();
         self.leader.partition.dir_work().run_write(move || leader.finish()).await;
     }
 
-    /// Leaves the ISR if the copy takes long, and another member has the log of `source` up to `end`. The controller knows no offsets, so it
-    /// may have elected the only member that lags. The copy continues until the next election.
-    async fn step_aside_if_slow(&self, source: NodeId, end: Offset) -> Infallible {
+    /// Leaves the ISR if the copy of the `missing` offsets takes long, and another member has nearly all of them. The controller knows no
+    /// offsets, so it may have elected the only member that lags. The copy continues until the next election.
+    async fn step_aside_if_slow(
+        &self,
+        source: NodeId,
+        missing: Range<Offset>,
+        copied_to: &AtomicI64,
+    ) -> Infallible {
+        // Under load even a follower that keeps up lacks the last few records.
+        let (end, began) = (missing.end - missing.end.saturating_sub(missing.start) / 4, Instant::now());
         loop {
             sleep(STEP_ASIDE_AFTER).await;
+            let copied_to = copied_to.load(Ordering::Relaxed);
+            let (copied, left) = ((copied_to - missing.start) as f64, (missing.end - copied_to) as f64);
+            let seconds_left =
+                began.elapsed().as_secs_f64() * if copied > 0.0 { left / copied } else { UNSTARTED_FACTOR };
+            // A leader that shuts down or has a faulty disk has left the ISR, and any member may replace it.
+            let is_requested = self.isr.iter().any(|member| member.0 == source);
+            if is_requested && seconds_left <= REQUESTED_COPY_MAX.as_secs_f64() {
+                continue;
+            }
+            // If all followers lag, each would step aside in turn and leave the previous leader alone in the ISR.
+            let may_time_out =
+                seconds_left > handover_max(self.leader.partition.shared()).as_secs_f64() / 2.0;
             for member in &self.isr {
-                if member.0 == source || self.log_end_of(member).await >= Some(end) {
+                let should_lead = if member.0 == source {
+                    may_time_out
+                } else {
+                    self.log_end_of(member).await >= Some(end)
+                };
+                if should_lead {
                     let (leader, ahead) = (self.leader.clone(), member.0);
                     self.leader.partition.dir_work().run_read(move || leader.leave_isr_to(ahead)).await;
                     break;
@@ -205,14 +240,18 @@ impl Handover {
         loop {
             let in_old_epoch = is_lagging && shared.predecessors.has_stepped_down(source.0);
             let epoch = self.leader.epoch - LeaderEpoch::from(in_old_epoch);
-            let (offset, last_epoch) = match query {
-                Query::LogEnd => (BEYOND_ANY_LOG, epoch),
-                Query::Records(offset, last_epoch) => (offset, last_epoch),
+            let (offset, last_epoch, batch_bytes_max) = match query {
+                Query::LogEnd => (BEYOND_ANY_LOG, epoch, 0),
+                Query::Records(offset, last_epoch) => {
+                    (offset, last_epoch, partition.settings().log.validate.max_message_bytes.max(1))
+                }
             };
-            let from = single_fetch(partition.key(), epoch, offset, last_epoch).partitions.remove(0);
+            let mut from = single_fetch(partition.key(), epoch, offset, last_epoch).partitions.remove(0);
+            from.bytes_max = batch_bytes_max as u32;
             let mut response = shared.handovers.fetch(&shared.tasks, source, from);
             let response = loop {
-                if Instant::now() >= deadline.min(self.deadline_for(source.0))
+                if (Instant::now() >= deadline && !shared.handovers.is_transferring(source.0))
+                    || Instant::now() >= self.deadline_for(source.0)
                     || !self.is_current()
                     || self.is_gone(source.0, failures)
                 {
@@ -274,8 +313,27 @@ impl Handover {
     }
 }
 
-/// Waits until the new leaders of this broker's partitions have its last records, or have stopped fetching them.
+/// Waits until the new leaders of this broker's partitions have its last records and have committed those that produces wait for, or until
+/// they make no progress.
 pub(in crate::replica) async fn until_handed_over(replicas: &ReplicaManager) {
+    let deadline = Instant::now() + handover_max(&replicas.shared);
+    until_copied(replicas).await;
+    for partition in replicas.topics().iter().flat_map(|topic| topic.iter()) {
+        let (mut pause, mut attempts) = (PAUSE_MIN, 1);
+        while partition
+            .state_lock()
+            .with_lock_soon(&mut attempts, |state| state.has_undecided_produces())
+            .await
+            == Some(true)
+            && Instant::now() < deadline
+        {
+            sleep(pause).await;
+            (pause, attempts) = ((pause * 2).min(PAUSE_MAX), LOCK_ATTEMPTS);
+        }
+    }
+}
+
+async fn until_copied(replicas: &ReplicaManager) {
     let topics = replicas.topics();
     let mut partitions: Vec<_> = topics.iter().flat_map(|topic| topic.iter()).collect();
     let (began, mut pause) = (replicas.now(), PAUSE_MIN);

@@ -21,7 +21,7 @@ use crate::config::topic::Durability;
 use crate::metadata::topics::directory;
 use crate::metadata::{MetadataImage, NO_LEADER, Partition as Registration, Topic};
 use crate::replica::LeaderEndpoint;
-use crate::replica::compaction::peers::SLOT;
+use crate::replica::following::leader_endpoint::SIDE_SLOT;
 use crate::replica::leading::controller::IsrChange;
 use crate::replica::leading::leader::Proposal;
 use crate::replica::manager::ReplicaManager;
@@ -148,7 +148,7 @@ pub(in crate::replica) fn seeks_successor(
         key,
         leader_epoch: registration.leader_epoch,
         partition_epoch: registration.partition_epoch,
-        replicas: others.map(|node| (*node, fetchers.endpoint(*node, SLOT))).collect(),
+        replicas: others.map(|node| (*node, fetchers.endpoint(*node, SIDE_SLOT))).collect(),
     };
     replicas.env.tasks.spawn("find a successor", search.run());
     true

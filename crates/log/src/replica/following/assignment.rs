@@ -1,6 +1,7 @@
 //! Assigns each followed partition to a fetcher: one for each leader, log directory and `num.replica.fetchers` slot.
 //!
-//! A fetcher blocks while its disk hangs, so it has no partitions of another log directory.
+//! A fetcher blocks while its disk hangs, so it has no partitions of another log directory. Replicas outside the ISR have fetchers
+//! and connections of their own, so that their disk reads and their queue in the socket do not delay the partitions that producers wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +10,7 @@ use parking_lot::Mutex;
 
 use super::Key;
 use super::fetcher::{Change, Fetcher, Inbox};
-use super::leader_endpoint::LeaderEndpoint;
-use super::remote_leader::FETCH_LANES;
+use super::leader_endpoint::{IN_SYNC_SLOTS, LeaderEndpoint};
 use crate::client::ANSWER_BYTES_MAX;
 use crate::config::BrokerConfig;
 use crate::env::Env;
@@ -59,7 +59,7 @@ impl From<&BrokerConfig> for FetcherSettings {
 
 /// As many loops as there are connections for.
 fn slots(fetchers: usize) -> u32 {
-    fetchers.clamp(1, FETCH_LANES.len()) as u32
+    fetchers.clamp(1, IN_SYNC_SLOTS as usize) as u32
 }
 
 /// All loops of a broker.
@@ -85,6 +85,7 @@ struct Assigned {
     partition: Arc<Partition>,
     leader: NodeId,
     epoch: LeaderEpoch,
+    is_in_isr: bool,
     /// Of the loop that has it. Two that fetch in one epoch could undo what the other has done.
     slot: u32,
 }
@@ -122,7 +123,10 @@ impl Fetchers {
     }
 
     fn pass_on(self: &Arc<Self>, state: &mut State) {
-        let moves = state.followed.iter().filter(|(_, now)| now.slot != slot_of(&now.partition, state.slots));
+        let moves = state
+            .followed
+            .iter()
+            .filter(|(_, now)| now.slot != slot_of(&now.partition, now.is_in_isr, state.slots));
         let moves: Vec<_> = moves.map(|(key, now)| (*key, now.leader, now.slot)).collect();
         for (key, leader, slot) in moves {
             state.inbox(self, leader, slot).tell(key, Change::PassOn);
@@ -142,7 +146,7 @@ impl Fetchers {
         else {
             return;
         };
-        let slot = slot_of(&now.partition, slots);
+        let slot = slot_of(&now.partition, now.is_in_isr, slots);
         now.slot = slot;
         let follow = Change::Follow(Arc::clone(&now.partition), now.epoch);
         state.inbox(self, leader, slot).tell(key, follow);
@@ -166,11 +170,16 @@ impl Fetchers {
         if partition.queue_place().is_removed() {
             return;
         }
-        let mut slot = slot_of(partition, state.slots);
+        let is_in_isr = registration.isr.contains(&self.shared.node_id);
+        let mut slot = slot_of(partition, is_in_isr, state.slots);
         let before = state.followed.get(&key).map(|before| (before.leader, before.epoch, before.slot));
         if let Some((old, of, held)) = before
             && (old, of) == (leader, epoch)
         {
+            state.followed.entry(key).and_modify(|assigned| assigned.is_in_isr = is_in_isr);
+            if follows && held != slot {
+                return state.inbox(self, leader, held).tell(key, Change::PassOn);
+            }
             if follows && !is_damaged {
                 return;
             }
@@ -184,7 +193,7 @@ impl Fetchers {
         if follows && followed_epoch == Some(epoch) {
             let partition = Arc::clone(partition);
             state.inbox(self, leader, slot).tell(key, Change::Follow(Arc::clone(&partition), epoch));
-            state.followed.insert(key, Assigned { partition, leader, epoch, slot });
+            state.followed.insert(key, Assigned { partition, leader, epoch, is_in_isr, slot });
         } else {
             state.followed.remove(&key);
         }
@@ -216,12 +225,13 @@ impl Fetchers {
 }
 
 /// Which of a leader's loops a partition is for.
-fn slot_of(partition: &Partition, slots: u32) -> u32 {
+fn slot_of(partition: &Partition, is_in_isr: bool, slots: u32) -> u32 {
     let id = partition.topic_id().0.as_u128() as u64;
     let hash = id.wrapping_mul(31).wrapping_add(partition.index() as u64);
-    let (lanes, dirs) = (FETCH_LANES.len() as u32, partition.shared().dirs.len() as u32);
+    let (lanes, dirs) = (IN_SYNC_SLOTS, partition.shared().dirs.len() as u32);
     let per_dir = slots.min(lanes / dirs).max(1);
-    (partition.dir_work().index as u32 * per_dir + (hash % u64::from(per_dir)) as u32) % lanes
+    let slot = (partition.dir_work().index as u32 * per_dir + (hash % u64::from(per_dir)) as u32) % lanes;
+    if is_in_isr { slot } else { IN_SYNC_SLOTS + slot }
 }
 
 impl State {
@@ -235,9 +245,13 @@ impl FetcherControl for Fetchers {
     fn resume(self: Arc<Self>, key: Key) {
         let mut state = self.state.lock();
         let Some(now) = state.followed.get(&key) else { return };
-        let (leader, slot, follow) =
-            (now.leader, now.slot, Change::Follow(Arc::clone(&now.partition), now.epoch));
-        state.inbox(&self, leader, slot).tell(key, follow);
+        // This replaces a change that the fetcher has not taken yet.
+        let change = match slot_of(&now.partition, now.is_in_isr, state.slots) == now.slot {
+            true => Change::Follow(Arc::clone(&now.partition), now.epoch),
+            false => Change::PassOn,
+        };
+        let (leader, slot) = (now.leader, now.slot);
+        state.inbox(&self, leader, slot).tell(key, change);
     }
 
     fn endpoint(&self, node: NodeId, slot: u32) -> Arc<dyn LeaderEndpoint> {

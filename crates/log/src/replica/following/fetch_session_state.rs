@@ -42,12 +42,14 @@ impl SessionState {
         self.news.push(key);
     }
 
-    /// True if the leader's session already has `from`, except for a higher synced offset.
-    pub(super) fn lacks_only_synced(&self, from: &FetchedFrom) -> bool {
-        self.epoch != 0
-            && self.asked(from.topic_id, from.partition).is_some_and(|known| {
-                known.synced < from.synced && *known == FetchedFrom { synced: known.synced, ..*from }
-            })
+    /// Has the next request name a partition even if nothing about it has changed. The leader then learns that its records were not taken.
+    pub(super) fn repeat(&mut self, key: Key) {
+        self.news.push(key);
+    }
+
+    /// True if the leader's session differs from what is wanted.
+    pub(super) fn has_changes(&self) -> bool {
+        !self.news.is_empty() || !self.forgotten.is_empty()
     }
 
     /// From now on a partition is not fetched.
@@ -56,6 +58,11 @@ impl SessionState {
             self.forgotten.insert(key);
             self.wanted.shrink_if_sparse();
         }
+    }
+
+    /// False if the next request creates a session.
+    pub(super) fn is_established(&self) -> bool {
+        self.epoch != 0
     }
 
     /// True if nothing is fetched.
@@ -70,6 +77,8 @@ impl SessionState {
         if epoch == 0 {
             self.news.extend(self.wanted.keys());
             forgotten.clear();
+        } else {
+            self.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         }
         self.news.sort_unstable();
         self.news.dedup();
@@ -83,7 +92,7 @@ impl SessionState {
         self.wanted.get(&(topic_id, partition))
     }
 
-    /// Takes in the answer to the last request. False if it cannot be used: the session is not what it was thought to be.
+    /// Takes in a response. False if it cannot be used: the session is not what it was thought to be.
     pub(super) fn answered(&mut self, error: ErrorCode, session_id: i32) -> bool {
         if error.is_err() {
             // Whatever the leader still has of it, a new one takes its place.
@@ -94,9 +103,7 @@ impl SessionState {
         if self.epoch == 0 {
             self.id = session_id;
             self.epoch = i32::from(session_id != 0);
-        } else if session_id == self.id {
-            self.epoch = if self.epoch == i32::MAX { 1 } else { self.epoch + 1 };
-        } else {
+        } else if session_id != self.id {
             (self.id, self.epoch) = (0, 0);
         }
         true

@@ -1,8 +1,7 @@
 //! Follows: one loop for each leader and each of its `num.replica.fetchers` slots.
 //!
-//! A loop fetches for all its partitions at once, appends what comes as it came, and fetches on without waiting for the
-//! disk. When a sync has ended, the leader is told beside the fetch, which may be waiting for records. What [`follower`]
-//! (pure) says is done; nothing is decided here.
+//! A loop fetches all its partitions in one stream, and appends each response as it arrives, without waiting for the disk. It sends a
+//! request whenever it has processed a response, a sync has ended or its partitions have changed. [`follower`] (pure) makes the decisions.
 //!
 //! [`follower`]: super::follower
 
@@ -12,7 +11,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 use super::Key;
 use super::assignment::Fetchers;
@@ -20,22 +21,26 @@ use super::fetch_session_state::SessionState;
 use super::followed::{FetchState, FollowError, FollowerReplica, Took, own_end_of};
 use super::follower::{Fetched, Following, LogView, Next, Todo};
 use super::leader_endpoint::{
-    EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
+    EndpointError, FetchedFrom, FetchedPartition, FollowerFetchRequest, IN_SYNC_SLOTS, LeaderEndpoint,
 };
-use super::notice_delivery::send_notices;
-use super::sync_notices::SyncNotices;
+use super::leader_stream::{LeaderStream, Received, StreamState};
+use super::pending_reports::PendingReports;
 use crate::replica::integrity::damage::Repair;
 use crate::replica::partition::Partition;
 use crate::replica::replica_throttle;
+use crate::replica::stream::tags::FetchPosition;
 use crate::replica::tiering::bootstrap;
 use crate::storage::AppendError;
 use crate::telemetry::Repeats;
 use crate::types::{ErrorCode, FastMap, LeaderEpoch, Ms, NodeId, Offset, ShrinkIfSparse as _};
 
-/// How long after a partition came to a loop whose fetch waits the leader is told to answer.
-const END_WAIT_AFTER: Duration = Duration::from_millis(2);
-/// How long after that it is told again.
-const END_WAIT_AGAIN: Duration = Duration::from_millis(20);
+/// The window holds at most this many times `replica.fetch.response.max.bytes`. It is in the link and the sockets: the follower holds only
+/// the response that it appends and the next one, each with at most half of that setting.
+const WINDOW_RESPONSES_MAX: u32 = 8;
+/// The wait of a fetch while produces wait for the high watermark here, which alone causes no response.
+const WAITING_PRODUCES_WAIT_MS: i32 = 5;
+/// How often a request that waits for a busy connection is tried again.
+const BUSY_RETRY: Duration = Duration::from_millis(1);
 /// For how long nothing may come from a leader before the log says so: by then others lead in place of one that has died.
 const SILENT_MS_MAX: Ms = 10_000;
 
@@ -72,7 +77,11 @@ impl Inbox {
         self.wake.notify_one();
     }
 
-    fn has_more_to_follow(&self) -> bool {
+    pub(super) async fn changed(&self) {
+        self.wake.notified().await;
+    }
+
+    pub(super) fn has_more_to_follow(&self) -> bool {
         self.changes.lock().values().any(|change| matches!(change, Change::Follow(..)))
     }
 }
@@ -88,9 +97,15 @@ pub(super) struct Fetcher {
     slot: u32,
     pub(super) fetchers: Arc<Fetchers>,
     pub(super) endpoint: Arc<dyn LeaderEndpoint>,
-    inbox: Arc<Inbox>,
-    notices: Arc<SyncNotices>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) reports: Arc<PendingReports>,
+    pub(super) stream: LeaderStream,
+    pub(super) side_request: Option<JoinHandle<()>>,
+    /// The outcome of the connection attempt in progress.
+    connecting: Option<oneshot::Receiver<Result<(), EndpointError>>>,
     session: SessionState,
+    /// The partitions to which a replication throttle or the balancer's pacing applies.
+    throttled: BTreeSet<Key>,
     /// What the log directories' news said when this loop looked at all its partitions for them.
     room_changes: u64,
     /// The same for the partitions whose fetching is paused.
@@ -121,14 +136,17 @@ impl Fetcher {
     pub(super) fn spawn(fetchers: &Arc<Fetchers>, leader: NodeId, slot: u32) -> Arc<Inbox> {
         let inbox: Arc<Inbox> = Arc::default();
         let endpoint = fetchers.endpoint(leader, slot);
-        let notices: Arc<SyncNotices> = Arc::default();
         let fetcher = Fetcher {
             leader,
             slot,
             fetchers: Arc::clone(fetchers),
             endpoint: Arc::clone(&endpoint),
             inbox: Arc::clone(&inbox),
-            notices: Arc::clone(&notices),
+            reports: Arc::default(),
+            stream: LeaderStream::new(endpoint, slot >= IN_SYNC_SLOTS),
+            side_request: None,
+            connecting: None,
+            throttled: BTreeSet::new(),
             session: SessionState::default(),
             room_changes: fetchers.dir_news.room_changes(),
             fetch_pauses: 0,
@@ -143,24 +161,47 @@ impl Fetcher {
             repeats: Repeats::default(),
         };
         fetchers.env.tasks.spawn("replica fetcher", fetcher.run());
-        let sender = send_notices(endpoint, Arc::clone(&notices));
-        notices.set_sender(fetchers.env.tasks.spawn_inline("replica sync notices", sender));
         inbox
     }
 
     async fn run(mut self) {
         loop {
-            self.take_changes().await;
-            self.follow_postponed().await;
-            self.ask_bounds().await;
-            self.ask_starts().await;
-            if !self.behind_local_start.is_empty() || !self.awaiting_check.is_empty() {
-                Box::pin(self.skip_remote_records()).await;
+            // A response without positions belongs to the partitions as the last request named them.
+            if self.stream.state() != StreamState::Closing {
+                self.take_changes().await;
             }
-            if let Some(request) = self.plan() {
-                self.fetch(request).await;
-            } else {
-                self.rest().await;
+            if self.stream.state() == StreamState::Closed {
+                self.follow_postponed().await;
+                self.ask_bounds().await;
+                self.ask_starts().await;
+                if !self.behind_local_start.is_empty() || !self.awaiting_check.is_empty() {
+                    Box::pin(self.skip_remote_records()).await;
+                }
+            }
+            let is_busy = self.stream.is_busy();
+            if self.stream.state() != StreamState::Closing && !is_busy {
+                self.send_request().await;
+            }
+            let received = match self.stream.state() {
+                StreamState::Closed => {
+                    self.rest().await;
+                    continue;
+                }
+                StreamState::Open => tokio::select! {
+                    biased;
+                    received = self.stream.receive() => received,
+                    () = self.reports.flushed() => continue,
+                    () = self.inbox.changed() => continue,
+                    () = async { sleep(BUSY_RETRY).await }, if is_busy => continue,
+                },
+                StreamState::Closing if self.stream.is_one_at_a_time() => {
+                    self.receive_with_side_requests().await
+                }
+                StreamState::Closing => self.stream.receive().await,
+            };
+            match received {
+                Ok(received) => self.process(received).await,
+                Err(why) => self.on_failure(&why),
             }
         }
     }
@@ -181,15 +222,19 @@ impl Fetcher {
             None => told.await,
             Some(at) => {
                 let ms = at.saturating_sub(self.fetchers.shared.now()).max(0) as u64;
-                // Either way it is looked at what to do.
-                let _woken_or_due = tokio::time::timeout(Duration::from_millis(ms), told).await;
+                tokio::select! {
+                    biased;
+                    () = told => {}
+                    () = self.fetchers.dir_news.room_changed() => {}
+                    () = sleep(Duration::from_millis(ms)) => {}
+                }
             }
         }
     }
 
     async fn take_changes(&mut self) {
         let mut changes = std::mem::take(&mut *self.inbox.changes.lock());
-        for key in self.notices.take_damaged() {
+        for key in self.reports.take_corrupt() {
             if let Some(Followed { partition, following }) = self.followed.get(&key) {
                 let again = Change::Follow(Arc::clone(partition), following.leader_epoch());
                 changes.entry(key).or_insert(again);
@@ -200,10 +245,16 @@ impl Fetcher {
             match change {
                 Change::Follow(partition, epoch) => self.follow(key, partition, epoch, 0).await,
                 Change::Leave => self.drop_out(key),
-                Change::PassOn => {
-                    self.drop_out(key);
-                    self.fetchers.passed_on(key, self.leader, self.slot);
-                }
+                Change::PassOn => match self.followed.get(&key).filter(|it| it.partition.is_damaged()) {
+                    // The next fetcher would truncate the log, although this one may just have brought it into the ISR.
+                    Some(Followed { partition, following }) => {
+                        self.follow(key, Arc::clone(partition), following.leader_epoch(), 0).await
+                    }
+                    None => {
+                        self.drop_out(key);
+                        self.fetchers.passed_on(key, self.leader, self.slot);
+                    }
+                },
             }
         }
     }
@@ -223,7 +274,7 @@ impl Fetcher {
         }
         let mut view = match partition.is_damaged() {
             true => Err(FollowError::NotFollowing),
-            false => partition.reading(|| FollowerReplica::new(&partition, epoch).follow(&self.notices)),
+            false => partition.reading(|| FollowerReplica::new(&partition, epoch).follow(&self.reports)),
         };
         // Also if that has shown itself only now.
         if partition.is_damaged() {
@@ -237,7 +288,7 @@ impl Fetcher {
             let cut = Arc::clone(&partition);
             let may_go_on =
                 self.blocking(move || FollowerReplica::new(&cut, epoch).cut_damage(leader_start)).await;
-            view = may_go_on.and_then(|()| FollowerReplica::new(&partition, epoch).follow(&self.notices));
+            view = may_go_on.and_then(|()| FollowerReplica::new(&partition, epoch).follow(&self.reports));
         }
         let view = match view {
             Ok(view) => view,
@@ -263,7 +314,7 @@ impl Fetcher {
     pub(super) fn drop_out(&mut self, key: Key) {
         self.followed.remove(&key);
         self.followed.shrink_if_sparse();
-        self.notices.retract(key);
+        self.throttled.remove(&key);
         self.behind_local_start.remove(&key);
         self.awaiting_check.remove(&key);
         self.session.forget(key);
@@ -272,10 +323,9 @@ impl Fetcher {
         }
     }
 
-    /// Brings the session up to date with partitions that something has happened to. True if the leader has yet to see of one
-    /// of them whether the logs go together.
-    fn settle(&mut self, now: Ms) -> bool {
-        self.unsettled.extend(self.notices.take_fetched());
+    /// Brings the session up to date with partitions that something has happened to. Returns how long they let the leader wait.
+    fn settle(&mut self, now: Ms) -> i32 {
+        self.unsettled.extend(self.reports.take_changed());
         let room_changes = self.fetchers.dir_news.room_changes();
         let fetch_pauses = self.fetchers.shared.fetch_pauses.load(Ordering::Acquire);
         if (self.room_changes, self.fetch_pauses) != (room_changes, fetch_pauses) {
@@ -284,21 +334,36 @@ impl Fetcher {
         }
         self.unsettled.sort_unstable();
         self.unsettled.dedup();
-        let (mut still_unsettled, mut is_new) = (Vec::new(), false);
+        let (mut still_unsettled, mut wait_ms_max) = (Vec::new(), i32::MAX);
         for key in self.unsettled.drain(..) {
             let Some(Followed { partition, following }) = self.followed.get(&key) else { continue };
             let leader_epoch = following.leader_epoch();
+            if replica_throttle::follower_credit(partition).is_some() {
+                self.throttled.insert(key);
+            } else {
+                self.throttled.remove(&key);
+            }
             let from = match following.next(now) {
                 // Its time comes: too much has been fetched for replicas that are held back.
                 Next::Fetch { .. }
-                    if fetch_delay(partition).is_some() || self.awaiting_check.contains(&key) =>
+                    if fetch_delay(partition).is_some()
+                        || self.awaiting_check.contains(&key)
+                        || self.behind_local_start.contains(&key) =>
                 {
                     still_unsettled.push(key);
                     None
                 }
                 Next::Fetch { offset, last_fetched_epoch } => {
                     let state = FollowerReplica::new(partition, leader_epoch).fetch_state();
-                    is_new |= !state.as_ref().is_some_and(|state| state.is_validated);
+                    match &state {
+                        // Until the response has validated the log, a leader that does not stream is told of no sync.
+                        None | Some(FetchState { is_validated: false, .. }) => wait_ms_max = 0,
+                        Some(FetchState { has_waiting_produces: true, .. }) => {
+                            wait_ms_max = wait_ms_max.min(WAITING_PRODUCES_WAIT_MS);
+                            still_unsettled.push(key);
+                        }
+                        Some(_) => {}
+                    }
                     state.map(|FetchState { log_start, synced, .. }| FetchedFrom {
                         topic_id: key.0,
                         partition: key.1,
@@ -321,34 +386,87 @@ impl Fetcher {
                 Next::AwaitMetadata => None,
             };
             match from {
-                Some(from) if self.session.lacks_only_synced(&from) && self.notices.has_reported(&from) => {}
                 Some(from) => self.session.want(from),
                 None => self.session.forget(key),
             }
         }
         self.unsettled.extend(still_unsettled);
-        is_new
+        wait_ms_max
     }
 
-    /// The next fetch; `None` if nothing is to be fetched now.
-    fn plan(&mut self) -> Option<FollowerFetchRequest> {
+    /// Opens the stream if there is anything to fetch, or tells the leader what has changed.
+    async fn send_request(&mut self) {
         let now = self.fetchers.shared.now();
-        let is_new = self.settle(now);
-        if self.session.is_idle() {
-            return None;
+        let wait_ms_max = self.settle(now).min(self.wait_ms_max(now));
+        let is_open = self.stream.state() == StreamState::Open;
+        // Other requests use the same connection, so they wait for the end of the stream.
+        let closes = self.session.is_idle() || (is_open && self.has_other_requests(now));
+        let is_due = match is_open {
+            true => closes || self.stream.owes_request() || self.session.has_changes(),
+            false => !closes,
+        };
+        if !is_due {
+            self.connecting = None;
+            return;
+        }
+        if !is_open && !self.stream.is_one_at_a_time() && !self.connect().await {
+            return;
         }
         let part = self.session.plan();
-        self.notices.carried_by(&part.partitions);
-        Some(FollowerFetchRequest {
+        let request = FollowerFetchRequest {
             session_id: part.id,
             session_epoch: part.epoch,
-            // Until it is answered the leader is told of no sync, which appends may wait for.
-            wait_ms_max: if is_new { 0 } else { self.wait_ms_max(now) },
+            wait_ms_max,
             bytes_min: self.fetchers.settings.bytes_min,
             bytes_max: self.fetchers.settings.response_bytes_max,
             partitions: part.partitions,
             forgotten: part.forgotten,
-        })
+        };
+        let window_bytes_max = self.window_bytes_max();
+        if let Err(why) = self.stream.send(request, window_bytes_max, closes).await {
+            self.on_failure(&why);
+        }
+    }
+
+    /// Waits for the connection to the leader. Returns false if that has failed, or if the partitions have changed first: the handshakes take
+    /// several round trips, and a replica that has joined the ISR meanwhile must move on to its next fetcher.
+    async fn connect(&mut self) -> bool {
+        let connecting = self.connecting.get_or_insert_with(|| {
+            let ((sender, receiver), endpoint) = (oneshot::channel(), Arc::clone(&self.endpoint));
+            let tasks = &self.fetchers.env.tasks;
+            tasks.spawn("replica connection", async move {
+                let _is_abandoned = sender.send(endpoint.open_stream().await.map(drop));
+            });
+            if let Some(slot) = self.slot.checked_sub(IN_SYNC_SLOTS) {
+                // Produces would wait for the handshakes of this connection once a replica has caught up.
+                let endpoint = self.fetchers.endpoint(self.leader, slot);
+                tasks.spawn("replica connection", async move { drop(endpoint.open_stream().await) });
+            }
+            receiver
+        });
+        let connected = tokio::select! {
+            biased;
+            connected = connecting => connected,
+            () = self.inbox.changed() => {
+                self.inbox.wake.notify_one();
+                return false;
+            }
+        };
+        self.connecting = None;
+        let Ok(Err(why)) = connected else { return true };
+        self.on_failure(&why);
+        false
+    }
+
+    /// Throttled partitions have no more in flight than their rate allows at once. Beside other partitions, which that must not slow down,
+    /// they can exceed it by one window, and then pause for longer.
+    fn window_bytes_max(&self) -> u32 {
+        let configured =
+            self.fetchers.settings.response_bytes_max.unsigned_abs().saturating_mul(WINDOW_RESPONSES_MAX);
+        let throttled = self.throttled.first().filter(|_| self.throttled.len() == self.followed.len());
+        let credit =
+            throttled.and_then(|key| replica_throttle::follower_credit(&self.followed.get(key)?.partition));
+        credit.map_or(configured, |credit| credit.min(configured))
     }
 
     /// How long the leader may hold a fetch. The wait ends with the first backoff: a follower often learns of an election before the new
@@ -359,70 +477,48 @@ impl Fetcher {
         let backoffs = unsettled.filter_map(|it| match it.following.next(now) {
             Next::WaitUntil(at) => i32::try_from(at - now).ok(),
             Next::Fetch { .. } if !self.awaiting_check.contains(&it.partition.key()) => {
-                i32::try_from(fetch_delay(&it.partition).unwrap_or(0)).ok()
+                // A throttle's delay may have ended since the partition was left out.
+                let is_left_out = self.session.asked(it.partition.topic_id(), it.partition.index()).is_none();
+                is_left_out.then(|| i32::try_from(fetch_delay(&it.partition).unwrap_or(0)).ok())?
             }
             _ => None,
         });
         backoffs.fold(self.fetchers.settings.wait_ms_max, i32::min)
     }
 
-    async fn fetch(&mut self, request: FollowerFetchRequest) {
-        let answer = match self.answer_to(&request).await {
-            Ok(answer) => answer,
-            Err(why) => {
-                tracing::debug!("Fetch from broker {} failed: {why}", self.leader);
-                self.session.lost();
-                self.unreachable(&why.to_string());
-                return;
-            }
-        };
+    fn on_failure(&mut self, why: &EndpointError) {
+        tracing::debug!("Fetch from broker {} failed: {why}", self.leader);
+        self.session.lost();
+        self.unreachable(&why.to_string());
+    }
+
+    async fn process(&mut self, (response, positions): Received) {
         self.inbox.fetches.mark(1);
-        if !self.session.answered(answer.error, answer.session_id) {
+        let was_incremental = self.session.is_established();
+        if !self.session.answered(response.error, response.session_id) {
             let of_session = matches!(
-                answer.error,
+                response.error,
                 ErrorCode::FetchSessionIdNotFound
                     | ErrorCode::InvalidFetchSessionEpoch
                     | ErrorCode::FetchSessionTopicIdError
             );
-            tracing::debug!("Broker {} rejected a fetch with {}", self.leader, answer.error);
-            if !of_session || request.session_epoch == 0 {
-                self.unreachable(answer.error.name());
+            tracing::debug!("Broker {} rejected a fetch with {}", self.leader, response.error);
+            if !of_session || !was_incremental {
+                self.unreachable(response.error.name());
             }
             return;
         }
         self.silent_since = None;
         let mut cuts = Vec::new();
         let now = self.fetchers.shared.now();
-        for fetched in answer.partitions {
-            match self.took(&fetched, now) {
+        for (index, fetched) in response.partitions.into_iter().enumerate() {
+            match self.took(&fetched, positions.as_ref().map(|all| all[index]), now) {
                 Some((key, todo @ (Todo::Truncate(_) | Todo::StartOver(_)))) => cuts.push((key, todo)),
                 Some((key, todo)) => self.act(key, todo, Some(&fetched)).await,
                 None => {}
             }
         }
         self.cut(cuts).await;
-    }
-
-    /// The answer to a fetch. Where there is more to follow meanwhile, the leader is told to answer now; it may not have got
-    /// the fetch yet, so it is told until the answer is there.
-    async fn answer_to(&self, request: &FollowerFetchRequest) -> Result<FollowerFetchAnswer, EndpointError> {
-        let mut fetch = self.endpoint.fetch(request);
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut fetch => return answer,
-                () = self.inbox.wake.notified() => {}
-            }
-            // What comes with one change of the metadata goes into one fetch.
-            let mut pause = END_WAIT_AFTER;
-            while self.inbox.has_more_to_follow() {
-                if let Ok(answer) = tokio::time::timeout(pause, &mut fetch).await {
-                    return answer;
-                }
-                self.notices.end_wait();
-                pause = END_WAIT_AGAIN;
-            }
-        }
     }
 
     /// None of the partitions can be fetched now.
@@ -442,11 +538,37 @@ impl Fetcher {
         }
     }
 
-    /// Takes in what came of a partition, and says what that calls for.
-    fn took(&mut self, fetched: &FetchedPartition, now: Ms) -> Option<(Key, Todo)> {
+    /// Takes in what came of a partition, and says what that calls for. `read_at` is set if the leader streams.
+    fn took(
+        &mut self,
+        fetched: &FetchedPartition,
+        read_at: Option<FetchPosition>,
+        now: Ms,
+    ) -> Option<(Key, Todo)> {
         let key = (fetched.topic_id, fetched.partition);
-        let asked_at = self.session.asked(fetched.topic_id, fetched.partition)?.offset;
         let Followed { partition, following } = self.followed.get_mut(&key)?;
+        replica_throttle::record_fetched(partition, fetched.records.len());
+        let asked = self.session.asked(key.0, key.1).map(|asked| asked.offset);
+        let asked_at = match read_at {
+            None => asked?,
+            // Records that were in flight when a throttle paused the partition have used up its rate.
+            Some(_)
+                if asked.is_none() && (!self.throttled.contains(&key) || partition.is_fetching_paused()) =>
+            {
+                return None;
+            }
+            Some(read_at) => {
+                let position = following.position();
+                if read_at != position || !fetched.records.is_empty() {
+                    self.session.repeat(key);
+                }
+                // Only the response to the fetch that this log would send now continues it.
+                if read_at != position {
+                    return None;
+                }
+                position.offset
+            }
+        };
         self.unsettled.push(key);
         let told = Fetched { error: fetched.error, diverging: fetched.diverging };
         if told.error.is_err() {
@@ -475,7 +597,6 @@ impl Fetcher {
                     log_start: fetched.log_start,
                 };
                 let (partition, now) = (Arc::clone(partition), self.fetchers.env.clock.now());
-                replica_throttle::record_fetched(&partition, fetched.records.len());
                 let take = || partition.writing(|| FollowerReplica::new(&partition, epoch).take(took, now));
                 match take() {
                     Err(FollowError::Refused(AppendError::UnexpectedOffset { .. })) => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 
 use super::follower::LogView;
-use super::sync_notices::SyncNotices;
+use super::pending_reports::PendingReports;
 use crate::replica::integrity::admission::{AdmissionCheck, warn_of_missed_removals};
 use crate::replica::partition::{Partition, State};
 use crate::storage::{self, Log, StorageError};
@@ -44,6 +44,8 @@ pub(super) struct FetchState {
     pub(super) synced: Offset,
     /// Whether the leader has found this log to be a prefix of its own.
     pub(super) is_validated: bool,
+    /// Whether produces that this replica appended as the leader wait for the high watermark.
+    pub(super) has_waiting_produces: bool,
 }
 
 /// A partition as the follower of one leader epoch. Every operation fails once that epoch is over.
@@ -63,10 +65,10 @@ impl<'a> FollowerReplica<'a> {
         if state.followed_epoch() == Some(self.epoch) { Ok(state) } else { Err(FollowError::NotFollowing) }
     }
 
-    /// Starts following, unless the log has to be checked first. Completed syncs are reported to `notices` from now on.
-    pub(super) fn follow(&self, notices: &Arc<SyncNotices>) -> Result<LogView, FollowError> {
+    /// Starts following, unless the log has to be checked first. Completed syncs are reported to `reports` from now on.
+    pub(super) fn follow(&self, reports: &Arc<PendingReports>) -> Result<LogView, FollowError> {
         let mut state = self.lock()?;
-        state.report_syncs_to(notices);
+        state.report_syncs_to(reports);
         let view = view(&mut state).map_err(|fault| {
             // A cleanly closed log is first read here. Marking it corrupt makes the fetcher truncate it at once.
             if state.is_log_damaged() && !state.may_elect(self.partition.shared().node_id) {
@@ -251,9 +253,15 @@ impl<'a> FollowerReplica<'a> {
     /// Returns `None` if this broker does not follow in this epoch.
     pub(super) fn fetch_state(&self) -> Option<FetchState> {
         let mut state = self.lock().ok()?;
-        let is_validated = state.is_validated_in(self.epoch);
+        let (is_validated, has_waiting_produces) =
+            (state.is_validated_in(self.epoch), state.has_undecided_produces());
         let log = state.log_if_any()?;
-        Some(FetchState { log_start: log.log_start_offset(), synced: log.synced_end_offset(), is_validated })
+        Some(FetchState {
+            log_start: log.log_start_offset(),
+            synced: log.synced_end_offset(),
+            is_validated,
+            has_waiting_produces,
+        })
     }
 
     fn failed(&self, state: &mut State, fault: &StorageError) -> FollowError {

@@ -8,6 +8,7 @@
 //! Invariant: nothing is fetched from an offset whose predecessor the leader has not been asked about in this leader epoch,
 //! but for logs that know no epoch at all, which are cut back to the high watermark first.
 
+use crate::replica::stream::tags::FetchPosition;
 use crate::types::{Bug, ErrorCode, LeaderEpoch, Ms, Offset};
 
 /// The first wait after a failure; each one that follows is twice as long. A leader that has not heard yet of its election
@@ -118,11 +119,17 @@ impl Following {
             Phase::AwaitMetadata => Next::AwaitMetadata,
             _ if now < self.due_at => Next::WaitUntil(self.due_at),
             Phase::Fetching => {
-                let last_epoch = self.last_epoch.filter(|_| !Bug::NoTruncation.is_planted());
-                Next::Fetch { offset: self.offset, last_fetched_epoch: last_epoch.unwrap_or(-1) }
+                let FetchPosition { offset, last_fetched_epoch, .. } = self.position();
+                Next::Fetch { offset, last_fetched_epoch }
             }
             Phase::AskBounds => Next::Bounds,
         }
+    }
+
+    /// Where the leader has to read for its response to continue the log.
+    pub(in crate::replica) fn position(&self) -> FetchPosition {
+        let last_fetched_epoch = self.last_epoch.filter(|_| !Bug::NoTruncation.is_planted()).unwrap_or(-1);
+        FetchPosition { offset: self.offset, last_fetched_epoch, leader_epoch: self.leader_epoch }
     }
 
     /// Takes in the answer to a fetch from `offset`. `own_end_of` gives the largest epoch at or below the asked one in this

@@ -1,11 +1,20 @@
 //! What a follower asks of a leader's broker.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use thiserror::Error;
 
 use crate::env::net::BoxFuture;
+use crate::replica::stream::tags::{StreamRequest, StreamResponse};
 use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName};
+
+/// Each slot has a connection to each leader. These are the slots of ISR members, and so the most that `num.replica.fetchers` counts. As many
+/// follow for the replicas that catch up.
+pub(super) const IN_SYNC_SLOTS: u32 = 32;
+/// The slot of requests that belong to no fetcher. They would end the stream on a fetcher's connection.
+pub(in crate::replica) const SIDE_SLOT: u32 = 2 * IN_SYNC_SLOTS;
 
 /// No answer came, or none that can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -115,6 +124,27 @@ pub struct SyncedPartition {
 /// The log start and the log end of a leader.
 pub type BoundsAnswer = Result<(Offset, Offset), ErrorCode>;
 
+/// A response, and its [`StreamResponse`] if the leader streams.
+pub(super) type StreamedFetch = Result<(FollowerFetchAnswer, Option<StreamResponse>), EndpointError>;
+
+/// A connection on which a follower's requests and its leader's responses are not paired.
+pub trait FetchStream: Send + Sync {
+    /// Sends a request without waiting.
+    fn send(&self, request: &FollowerFetchRequest, stream: StreamRequest) -> Result<(), EndpointError>;
+
+    /// The next response.
+    fn receive(self: Arc<Self>) -> BoxFuture<'static, StreamedFetch>;
+
+    /// True while the leader has not read the earlier requests, so that [`FetchStream::send`] would fail.
+    fn is_busy(&self) -> bool;
+
+    /// False once the stream should end, and continue on another connection.
+    fn is_current(&self) -> bool;
+
+    /// Closes the connection.
+    fn abort(&self);
+}
+
 /// The broker that leads, as its followers see it. Answers to lists come in the order of the list.
 pub trait LeaderEndpoint: Send + Sync {
     /// Fetches in the name of this broker.
@@ -122,6 +152,12 @@ pub trait LeaderEndpoint: Send + Sync {
         &'a self,
         request: &'a FollowerFetchRequest,
     ) -> BoxFuture<'a, Result<FollowerFetchAnswer, EndpointError>>;
+
+    /// Opens a stream. With `None`, the follower calls [`LeaderEndpoint::fetch`] for each response.
+    #[doc(hidden)]
+    fn open_stream(&self) -> BoxFuture<'_, Result<Option<Arc<dyn FetchStream>>, EndpointError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Where logs begin and end.
     fn bounds<'a>(&'a self, asked: &'a [Asked]) -> BoxFuture<'a, Result<Vec<BoundsAnswer>, EndpointError>>;

@@ -3,7 +3,8 @@
 //! - `assignment` gives each partition to a `fetcher`, the loop that fetches and appends. `recovery` has that loop's slow paths.
 //! - `follower` (pure) decides a partition's next step, and the `FollowerReplica` in `followed` applies it to the log.
 //! - `leader_endpoint` is the interface to a leader. `remote_leader` implements it over the network, with `leader_messages`.
-//! - `fetch_session_state` and `sync_notices` track what the leader has yet to learn. `notice_delivery` sends the notices.
+//! - `leader_stream` tracks the requests and responses in flight, and `fetch_session_state` and `pending_reports` what the leader has yet
+//!   to learn. `side_requests` reaches a leader that does not stream while its fetch waits.
 
 pub(super) mod assignment;
 mod control;
@@ -13,9 +14,10 @@ pub(super) mod followed;
 pub mod follower;
 pub(super) mod leader_endpoint;
 pub mod leader_messages;
-mod notice_delivery;
+mod leader_stream;
+pub(super) mod pending_reports;
 mod recovery;
 pub(super) mod remote_leader;
-pub(super) mod sync_notices;
+mod side_requests;
 
 type Key = (crate::types::TopicId, crate::types::PartitionIndex);

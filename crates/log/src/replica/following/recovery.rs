@@ -13,7 +13,7 @@ use super::leader_endpoint::Asked;
 use crate::replica::partition::Partition;
 use crate::replica::throttle::LOOK_FOR_ROOM_MS;
 use crate::replica::tiering::bootstrap;
-use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Threshold};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Ms, Threshold};
 
 /// Logs that are cut side by side.
 const CUTS_AT_ONCE: usize = 64;
@@ -23,6 +23,23 @@ fn asked_of(key: Key, partition: &Partition, leader_epoch: LeaderEpoch) -> Asked
 }
 
 impl Fetcher {
+    /// True if one of the methods below has a request for the leader.
+    pub(super) fn has_other_requests(&self, now: Ms) -> bool {
+        let needs_request = |key: &Key| {
+            self.followed.get(key).is_some_and(|it| match it.following.next(now) {
+                Next::Bounds => true,
+                Next::Fetch { .. } => {
+                    self.awaiting_check.contains(key)
+                        || (now >= self.starts_due && it.partition.log_dir().is_full())
+                }
+                Next::WaitUntil(_) | Next::AwaitMetadata => false,
+            })
+        };
+        (!self.postponed.is_empty() && now >= self.room_due)
+            || !self.behind_local_start.is_empty()
+            || self.unsettled.iter().any(needs_request)
+    }
+
     /// Tries again to follow the partitions that lacked disk space, or whose repair waits for the end of a handover.
     pub(super) async fn follow_postponed(&mut self) {
         if self.postponed.is_empty() || self.fetchers.shared.now() < self.room_due {

@@ -4,23 +4,24 @@
 //! another place is found at once. A broker answers the calls of one connection in turn, and a fetch may wait; so every
 //! loop that fetches has a connection of its own, and what must not wait for it goes by others.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use kafka_protocol::protocol::{Request, StrBytes};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::assignment::Endpoints;
 use super::leader_endpoint::{
-    Asked, BoundsAnswer, EndpointError, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
-    ReplicaSynced, SyncedPartition,
+    Asked, BoundsAnswer, EndpointError, FetchStream, FollowerFetchAnswer, FollowerFetchRequest,
+    LeaderEndpoint, ReplicaSynced, SIDE_SLOT, StreamedFetch, SyncedPartition,
 };
 use super::leader_messages as messages;
-use crate::client::{Connection, ToBrokers};
+use crate::client::{CallError, RequestStream, ToBrokers};
 use crate::env::net::BoxFuture;
 use crate::replica::leading::predecessors::AskToGiveWay;
+use crate::replica::stream::tags::{STREAM_TAG, StreamRequest, StreamResponse};
+use crate::schema::api::FetchRequest;
 use crate::schema::messages::remote_log::{LocalStartRequest, LocalStartResponse};
 use crate::schema::messages::replica_synced::ReplicaSyncedRequest;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId};
@@ -31,50 +32,15 @@ const FETCH_VERSION: i16 = 18;
 const BOUNDS_VERSION: i16 = 9;
 /// ReplicaSynced.
 const SYNCED_VERSION: i16 = 0;
-/// After a response to a sync notice, further notices on that connection ask for none for this long. The next one then shows whether the
-/// connection still works.
-const ONE_WAY_FOR: Duration = Duration::from_millis(100);
 /// How long a broker may take to give way before it is asked by another connection.
 const GIVE_WAY_MAX: Duration = Duration::from_secs(5);
 
-/// Connections that fetch from one broker, at most: `num.replica.fetchers` counts up to here.
-pub(super) const FETCH_LANES: [&str; 32] = [
-    "replica-0",
-    "replica-1",
-    "replica-2",
-    "replica-3",
-    "replica-4",
-    "replica-5",
-    "replica-6",
-    "replica-7",
-    "replica-8",
-    "replica-9",
-    "replica-10",
-    "replica-11",
-    "replica-12",
-    "replica-13",
-    "replica-14",
-    "replica-15",
-    "replica-16",
-    "replica-17",
-    "replica-18",
-    "replica-19",
-    "replica-20",
-    "replica-21",
-    "replica-22",
-    "replica-23",
-    "replica-24",
-    "replica-25",
-    "replica-26",
-    "replica-27",
-    "replica-28",
-    "replica-29",
-    "replica-30",
-    "replica-31",
-];
+/// The connection of each slot.
+static SLOT_LANES: LazyLock<Vec<String>> =
+    LazyLock::new(|| (0..=SIDE_SLOT).map(|slot| format!("replica-{slot}")).collect());
 /// For questions beside the fetches.
 const ASK_LANE: &str = "replica-ask";
-/// For news of syncs, which produces wait for.
+/// For the requests that a leader which does not stream gets while a fetch waits.
 const SYNCED_LANE: &str = "replica-synced";
 
 /// Who fetches: this broker, as it names itself to leaders. Clones share the epoch.
@@ -101,6 +67,51 @@ struct Ways {
     timeout: Duration,
 }
 
+impl Ways {
+    fn fetch_request(&self, request: &FollowerFetchRequest) -> FetchRequest {
+        messages::fetch_request(self.me.node_id, self.me.epoch(), request)
+            .with_cluster_id(Some(StrBytes::from_string(self.me.cluster_id.as_ref().to_owned())))
+    }
+}
+
+fn endpoint_error(error: CallError) -> EndpointError {
+    EndpointError(error.to_string())
+}
+
+struct RemoteStream {
+    ways: Arc<Ways>,
+    stream: RequestStream,
+}
+
+impl FetchStream for RemoteStream {
+    fn send(&self, request: &FollowerFetchRequest, stream: StreamRequest) -> Result<(), EndpointError> {
+        let request = self.ways.fetch_request(request).with_unknown_tagged_field(STREAM_TAG, stream.encode());
+        self.stream.send(FETCH_VERSION, &request).map_err(endpoint_error)
+    }
+
+    fn receive(self: Arc<Self>) -> BoxFuture<'static, StreamedFetch> {
+        let deadline = Instant::now() + self.ways.timeout;
+        Box::pin(async move {
+            let received = self.stream.receive::<FetchRequest>(FETCH_VERSION, deadline);
+            let response = received.await.map_err(endpoint_error)?;
+            let stream = StreamResponse::decode(&response.unknown_tagged_fields);
+            Ok((messages::fetch_answer(response), stream))
+        })
+    }
+
+    fn is_busy(&self) -> bool {
+        self.stream.is_busy()
+    }
+
+    fn is_current(&self) -> bool {
+        self.stream.is_current()
+    }
+
+    fn abort(&self) {
+        self.stream.abort();
+    }
+}
+
 /// The way to one leader, for one loop.
 struct RemoteLeader {
     ways: Arc<Ways>,
@@ -108,8 +119,6 @@ struct RemoteLeader {
     /// Also carries the loop's other requests. The loop fetches nothing while it waits for them, so the TLS and SASL handshakes of another
     /// connection would stall all of its partitions.
     lane: &'static str,
-    /// The connection on which the leader has last accepted a sync notice, and when.
-    confirmed: Mutex<Option<(Connection, Instant)>>,
 }
 
 /// Gives the ways to leaders, by `brokers`. `timeout` is `replica.socket.timeout.ms`: how long an answer may take, the wait
@@ -117,9 +126,8 @@ struct RemoteLeader {
 pub fn remote_endpoints(brokers: ToBrokers, me: FollowerIdentity, timeout: Duration) -> Endpoints {
     let ways = Arc::new(Ways { brokers, me, timeout });
     Box::new(move |leader, slot| {
-        let lane = FETCH_LANES[slot as usize % FETCH_LANES.len()];
-        Arc::new(RemoteLeader { ways: Arc::clone(&ways), leader, lane, confirmed: Mutex::default() })
-            as Arc<dyn LeaderEndpoint>
+        let lane = &SLOT_LANES[slot as usize % SLOT_LANES.len()];
+        Arc::new(RemoteLeader { ways: Arc::clone(&ways), leader, lane }) as Arc<dyn LeaderEndpoint>
     })
 }
 
@@ -159,7 +167,7 @@ impl RemoteLeader {
     ) -> Result<R::Response, EndpointError> {
         let deadline = Instant::now() + self.ways.timeout;
         let answered = self.ways.brokers.call(self.leader, lane, version, request, deadline).await;
-        answered.map_err(|why| EndpointError(why.to_string()))
+        answered.map_err(endpoint_error)
     }
 
     async fn tell(&self, partitions: &[SyncedPartition], end_wait: bool) -> Result<(), EndpointError> {
@@ -169,23 +177,7 @@ impl RemoteLeader {
             partitions: partitions.to_vec(),
             end_wait,
         };
-        let (request, brokers, now) = (messages::synced_request(&told), &self.ways.brokers, Instant::now());
-        let confirmed = self.confirmed.lock().clone().filter(|(_, at)| now < *at + ONE_WAY_FOR);
-        if confirmed
-            .is_some_and(|(connection, _)| brokers.try_send_one_way(&connection, SYNCED_VERSION, &request))
-        {
-            return Ok(());
-        }
-        let called = brokers.call_and_keep(
-            self.leader,
-            SYNCED_LANE,
-            SYNCED_VERSION,
-            &request,
-            now + self.ways.timeout,
-        );
-        let (response, connection) = called.await.map_err(|why| EndpointError(why.to_string()))?;
-        *self.confirmed.lock() = (response.error_code == 0).then(|| (connection, Instant::now()));
-        match response.error_code {
+        match self.call(SYNCED_LANE, SYNCED_VERSION, &messages::synced_request(&told)).await?.error_code {
             0 => Ok(()),
             code => Err(EndpointError(ErrorCode::from_answer(code).to_string())),
         }
@@ -198,10 +190,18 @@ impl LeaderEndpoint for RemoteLeader {
         request: &'a FollowerFetchRequest,
     ) -> BoxFuture<'a, Result<FollowerFetchAnswer, EndpointError>> {
         Box::pin(async move {
-            let me = &self.ways.me;
-            let request = messages::fetch_request(me.node_id, me.epoch(), request)
-                .with_cluster_id(Some(StrBytes::from_string(me.cluster_id.as_ref().to_owned())));
-            Ok(messages::fetch_answer(self.call(self.lane, FETCH_VERSION, &request).await?))
+            Ok(messages::fetch_answer(
+                self.call(self.lane, FETCH_VERSION, &self.ways.fetch_request(request)).await?,
+            ))
+        })
+    }
+
+    fn open_stream(&self) -> BoxFuture<'_, Result<Option<Arc<dyn FetchStream>>, EndpointError>> {
+        Box::pin(async move {
+            let opened =
+                self.ways.brokers.open_stream(self.leader, self.lane, Instant::now() + self.ways.timeout);
+            let stream = opened.await.map_err(endpoint_error)?;
+            Ok(Some(Arc::new(RemoteStream { ways: Arc::clone(&self.ways), stream }) as Arc<dyn FetchStream>))
         })
     }
 

@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::damage::Repair;
-use crate::replica::compaction::peers::{NoReport, Query, REQUEST_TIMEOUT, SLOT};
+use crate::replica::compaction::peers::{NoReport, Query, REQUEST_TIMEOUT};
+use crate::replica::following::leader_endpoint::SIDE_SLOT;
 use crate::replica::partition::{LOCK_ATTEMPTS, Partition, State, may_be_fetched_again};
 use crate::replica::shared::Shared;
 use crate::replica::tiering::Coverage;
@@ -210,7 +211,7 @@ impl<'a> AdmissionCheck<'a> {
 
     async fn is_coverage_known(&self, leader: NodeId, epoch: LeaderEpoch) -> bool {
         let Some(endpoint) =
-            self.shared.admissions.fetchers().map(|fetchers| fetchers.endpoint(leader, SLOT))
+            self.shared.admissions.fetchers().map(|fetchers| fetchers.endpoint(leader, SIDE_SLOT))
         else {
             return true;
         };

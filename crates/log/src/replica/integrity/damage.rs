@@ -75,10 +75,10 @@ impl<'a> Repair<'a> {
         }
         self.partition.lead_no_longer_if_damaged(state);
         let me = self.shared.node_id;
-        if let Some(notices) = state.sync_notices()
+        if let Some(reports) = state.pending_reports()
             && state.registration().is_some_and(|known| known.isr.contains(&me))
         {
-            notices.found_damage(self.partition.key());
+            reports.add_corrupt(self.partition.key());
         }
     }
 

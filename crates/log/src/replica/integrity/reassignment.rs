@@ -3,21 +3,30 @@
 //! The controller removes no replica until the leader confirms the reassignment. A new replica has checked each batch as it copied it,
 //! so it is such a copy once it is in the ISR. If the reassignment adds none, the leader reads its own log first. Corruption is then
 //! repaired from the replicas that would have been deleted.
+//!
+//! The leader also commits the records of its predecessor first. That broker fails the produces that still wait there when it loses its
+//! replica, and their clients would write the records again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::damage::Repair;
 use crate::metadata::Partition as Registration;
-use crate::replica::partition::{Partition, State};
+use crate::replica::partition::{Partition, Role, State};
 use crate::replica::state::VerificationProgress;
 use crate::storage::StorageError;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// The pause after a read has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The longest wait for the predecessor's records to be committed. It is the default of a producer's `request.timeout.ms`.
+const COMMIT_WAIT: Duration = Duration::from_secs(30);
+/// The time for the high watermark to reach the predecessor behind the records in flight, besides two round trips.
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Next {
@@ -45,10 +54,25 @@ fn next_step(registration: &Registration, me: NodeId) -> Next {
 pub(in crate::replica) fn confirm_when_verified(partition: &Arc<Partition>, state: &mut State) {
     let (Ok(epoch), Some(registration)) = (state.leadership(), state.registration()) else { return };
     let (next, is_corrupt) = (next_step(registration, partition.shared().node_id), state.is_corrupt());
+    let uncommitted_to = match state.role() {
+        Role::Leader(leader) => Some(leader.epoch_start()).filter(|start| *start > state.high_watermark()),
+        Role::NotLeader { .. } | Role::Offline | Role::Gone(_) => None,
+    };
     let progress = state.reassignment_verification();
+    let has_begun =
+        [VerificationProgress::Committed, VerificationProgress::Running, VerificationProgress::Intact]
+            .iter()
+            .any(|step| *progress == step(epoch));
     match next {
         _ if is_corrupt => *progress = VerificationProgress::NotStarted,
         Next::Wait => *progress = VerificationProgress::NotStarted,
+        _ if *progress == VerificationProgress::AwaitingCommit(epoch) => {}
+        _ if let Some(end) = uncommitted_to.filter(|_| !has_begun) => {
+            *progress = VerificationProgress::AwaitingCommit(epoch);
+            let commit =
+                continue_after_commit(Arc::clone(partition), epoch, end, state.watch_high_watermark());
+            partition.shared().tasks.spawn("reassignment commit", commit);
+        }
         Next::Verify if *progress == VerificationProgress::Running(epoch) => {}
         Next::Verify if *progress != VerificationProgress::Intact(epoch) => {
             *progress = VerificationProgress::Running(epoch);
@@ -57,6 +81,25 @@ pub(in crate::replica) fn confirm_when_verified(partition: &Arc<Partition>, stat
         }
         Next::Verify | Next::Confirm => partition.confirm_reassignment(state),
     }
+}
+
+async fn continue_after_commit(
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+    end: Offset,
+    mut high_watermark: watch::Receiver<Offset>,
+) {
+    let _committed_or_due =
+        timeout(COMMIT_WAIT, async { high_watermark.wait_for(|it| *it >= end).await.is_ok() }).await;
+    sleep(HIGH_WATERMARK_DELAY + 2 * partition.shared().follower_links.longest_round_trip(Instant::now()))
+        .await;
+    partition.when_responsive(move |partition| {
+        let mut state = partition.lock();
+        if *state.reassignment_verification() == VerificationProgress::AwaitingCommit(epoch) {
+            *state.reassignment_verification() = VerificationProgress::Committed(epoch);
+            confirm_when_verified(partition, &mut state);
+        }
+    });
 }
 
 /// The task that verifies the log of one leader.

@@ -14,6 +14,7 @@ use crate::metadata::MetadataImage;
 use crate::publish::Publisher;
 use crate::replica::election::handover;
 use crate::replica::manager::ReplicaManager;
+use crate::replica::stream::follower_links::FollowerLinks;
 use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 
 impl ReplicaManager {
@@ -62,6 +63,11 @@ impl ReplicaManager {
     #[doc(hidden)]
     pub fn note_follower_contact(&self, node: NodeId) {
         self.shared.isr_changes.contacts.note(node);
+    }
+
+    #[doc(hidden)]
+    pub fn follower_links(&self) -> &FollowerLinks {
+        &self.shared.follower_links
     }
 
     /// `NOT_LEADER_OR_FOLLOWER` if this broker may have been replaced as the leader of the partition without knowing it.

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::replica::state::SessionNews;
+use crate::replica::stream::progress::{NextRead, StreamProgress};
+use crate::replica::stream::tags::FetchPosition;
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, PartitionIndex, Rng, TopicId};
 
 /// Epoch of a request that begins a session.
@@ -56,6 +58,17 @@ pub struct Wanted {
     pub last_fetched_epoch: LeaderEpoch,
     /// What of a follower's log is on its disk, if it tells.
     pub synced_end_offset: Option<Offset>,
+}
+
+impl Wanted {
+    #[doc(hidden)]
+    pub fn position(&self) -> FetchPosition {
+        FetchPosition {
+            offset: self.fetch_offset,
+            last_fetched_epoch: self.last_fetched_epoch,
+            leader_epoch: self.current_leader_epoch,
+        }
+    }
 }
 
 /// What the answer says of a partition, as far as a session must remember it.
@@ -126,6 +139,8 @@ pub struct Session {
     due: BTreeMap<u64, usize>,
     /// Set for a follower that names topics by id.
     news: Option<Arc<SessionNews>>,
+    /// Empty unless the follower streams.
+    progress: StreamProgress,
     /// The conditions of a consumer's last request, and that request's sequence number on its connection.
     last_fetch: Option<(ReadConditions, u64)>,
     full_pass_at: Ms,
@@ -142,6 +157,7 @@ impl Session {
             places: Vec::new(),
             slots: BTreeMap::new(),
             due: BTreeMap::new(),
+            progress: StreamProgress::default(),
             last_fetch: None,
             full_pass_at: now,
             news: (fetcher.is_follower && fetcher.uses_topic_ids).then(Default::default),
@@ -189,12 +205,17 @@ impl Session {
             // What is answered first in an epoch is news: a follower learns by it that the logs go together.
             place.high_watermark = -1;
         }
+        if self.fetcher.is_follower && place.wanted == wanted {
+            // A follower repeats a partition after it has discarded a response, and with it the high watermark.
+            place.high_watermark = -1;
+        }
         place.wanted = wanted;
         self.mark_due(slot);
     }
 
     fn forget(&mut self, key: &FetchKey) {
         let Some(slot) = self.slots.remove(key) else { return };
+        self.progress.forget((key.topic_id, key.partition));
         self.due.remove(&self.places.swap_remove(slot).turn);
         if let Some(moved) = self.places.get(slot) {
             self.slots.insert(moved.key.clone(), slot);
@@ -215,6 +236,22 @@ impl Session {
     #[doc(hidden)]
     pub fn due(&self) -> impl ExactSizeIterator<Item = (usize, &FetchKey, &Wanted)> {
         self.due.values().map(|&slot| (slot, &self.places[slot].key, &self.places[slot].wanted))
+    }
+
+    /// [`Session::due`] with where each partition is read next.
+    #[doc(hidden)]
+    pub fn due_reads(&mut self) -> impl ExactSizeIterator<Item = (usize, &FetchKey, &Wanted, NextRead)> {
+        let Session { due, places, progress, .. } = self;
+        let places = &*places;
+        due.values().map(move |&slot| {
+            let Place { key, wanted, .. } = &places[slot];
+            (slot, key, wanted, progress.next_read((key.topic_id, key.partition), wanted.position()))
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn progress(&mut self) -> &mut StreamProgress {
+        &mut self.progress
     }
 
     #[doc(hidden)]

@@ -16,7 +16,7 @@
 use crate::config::topic::Durability;
 use crate::metadata::topics::effective_min_isr;
 use crate::metadata::{Brokers, Partition as Registration};
-use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset, WriteBug};
+use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
 /// An offset that nobody has told yet.
 const UNKNOWN: Offset = -1;
@@ -91,6 +91,9 @@ pub struct Follower {
     fetched_at: Ms,
     /// The leader's log end when it fetched last.
     leader_end_then: Offset,
+    /// An earlier log end of the leader, with its time. A follower with records in flight is always behind the log end of its previous
+    /// fetch, so it counts as caught up to that time once it reports that offset.
+    catch_up_goal: Option<(Offset, Ms)>,
     /// The same for what is on its disk: when that last was all that the leader had ...
     synced_up_at: Ms,
     /// ... and the leader's log end, with its time, that its disk has to reach next.
@@ -118,6 +121,7 @@ impl Follower {
             caught_up_at: since,
             fetched_at: NEVER,
             leader_end_then: UNKNOWN,
+            catch_up_goal: None,
             synced_up_at: since,
             sync_goal: (UNKNOWN, NEVER),
             is_unreachable: false,
@@ -322,7 +326,7 @@ impl Leader {
             |node: &NodeId| self.isr.committed().contains(node) && !registration.isr.contains(node);
         for follower in self.followers.iter_mut().filter(|f| is_taken_out(&f.node)) {
             (follower.caught_up_at, follower.synced_up_at) = (NEVER, NEVER);
-            (follower.log_end, follower.synced) = (UNKNOWN, None);
+            (follower.log_end, follower.synced, follower.catch_up_goal) = (UNKNOWN, None, None);
         }
         self.isr = Isr::Committed(registration.isr.clone());
         let others = registration.replicas.iter().filter(|&&node| node != self.me);
@@ -420,7 +424,7 @@ impl Leader {
                 lowest = counted;
             }
         }
-        debug_assert!(
+        assert!(
             Bug::AcksWithoutFollowers.is_planted()
                 || (self.followers.iter().filter(|it| self.isr.may_contain(it.node)))
                     .all(|it| lowest <= it.log_end || self.is_dropped_early(it.node)),
@@ -500,6 +504,12 @@ impl Leader {
             // A follower that the controller has removed from the ISR gets no credit for its fetches before that.
             follower.caught_up_at = follower.caught_up_at.max(follower.fetched_at);
         }
+        if let Some((_, at)) = follower.catch_up_goal.take_if(|(end, _)| fetch.offset >= *end) {
+            follower.caught_up_at = follower.caught_up_at.max(at);
+        }
+        if fetch.offset < log_end && self.isr.may_contain(fetch.node) {
+            follower.catch_up_goal.get_or_insert((log_end, now));
+        }
         // News of a sync may have overtaken the fetch, which was sent before the sync had ended. It holds for as long as
         // nothing of that log was taken away again.
         let goes_on = fetch.offset >= follower.log_end && fetch.broker_epoch == follower.broker_epoch;
@@ -513,6 +523,22 @@ impl Leader {
         follower.leader_end_then = follower.leader_end_then.max(log_end);
         follower.note_synced(log_end, now);
         Ok(())
+    }
+
+    /// Records that a response to `node` reaches the log end. Only then does a follower outside the ISR get a goal: it holds the high
+    /// watermark as soon as it counts as caught up, so it must be at most a round trip behind.
+    pub(in crate::replica) fn on_sent_all(
+        &mut self,
+        node: NodeId,
+        log_end: Offset,
+        now: impl FnOnce() -> Ms,
+    ) {
+        if !self.isr.may_contain(node)
+            && let Some(follower) =
+                self.followers.iter_mut().find(|it| it.node == node && it.log_end != UNKNOWN)
+        {
+            follower.catch_up_goal.get_or_insert_with(|| (log_end, now()));
+        }
     }
 
     /// True if a follower is in sync, no change of that is under way, its log ends where this one does, and all of it is readable:
@@ -548,9 +574,7 @@ impl Leader {
         if follower.log_end == UNKNOWN || follower.broker_epoch != broker_epoch {
             return false;
         }
-        if follower.synced.is_some_and(|known| known >= synced)
-            && !WriteBug::TakesOvertakenNotice.is_planted()
-        {
+        if follower.synced.is_some_and(|known| known >= synced) {
             return false;
         }
         // It may be more than the leader knows the follower to have: the fetch that says so comes by another connection. Until

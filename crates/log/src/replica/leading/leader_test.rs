@@ -793,3 +793,43 @@ fn nothing_is_committed_while_an_older_controller_may_have_made_an_adding_replic
         assert_eq!(script.leader.check_before_append(&rules), expected);
     }
 }
+
+/// Appends ten records a second for a minute, while follower 2 reports what it was sent a second earlier.
+fn stream_for_a_minute(script: &mut Script, is_sent_all: bool) {
+    for _ in 0..60 {
+        let sent = script.local.log_end;
+        script.now += 1000;
+        script.append(10);
+        script.fetches(2, sent - 5);
+        script.fetches(2, sent - 1);
+        script.fetches(3, script.local.log_end);
+        if is_sent_all {
+            script.leader.on_sent_all(2, script.local.log_end, || script.now);
+        }
+    }
+}
+
+#[test]
+fn a_member_that_always_has_records_in_flight_stays_in_the_isr_until_it_stops_reporting() {
+    let mut script = Script::new(&[1, 2, 3], RULES, 10);
+    stream_for_a_minute(&mut script, false);
+    assert_eq!(script.leader.propose_shrink(script.local.log_end, &RULES, 10, script.now), None);
+    let reported = script.high_watermark;
+    for _ in 0..31 {
+        script.now += 1000;
+        script.leader.on_sent_all(2, script.local.log_end, || script.now);
+        script.fetches(3, script.local.log_end);
+        assert_eq!(script.fetches(2, reported), reported, "what is only sent counts for nothing");
+    }
+    let proposal = script.leader.propose_shrink(script.local.log_end, &RULES, 10, script.now);
+    assert_eq!(proposal.unwrap().isr, [(1, 10), (3, 30)]);
+}
+
+#[test]
+fn a_replica_outside_the_isr_holds_the_high_watermark_only_once_all_records_are_sent() {
+    for is_sent_all in [false, true] {
+        let mut script = Script::new(&[1, 3], RULES, 10);
+        stream_for_a_minute(&mut script, is_sent_all);
+        assert_eq!(script.high_watermark < script.local.log_end, is_sent_all);
+    }
+}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Role, State};
 use crate::config::topic::Durability;
 use crate::metadata::NO_LEADER;
-use crate::replica::following::sync_notices::SyncNotices;
+use crate::replica::following::pending_reports::PendingReports;
 use crate::replica::log_dirs::move_state::{Move, MoveSlot};
 use crate::replica::state::{
     Admission, MirrorState, OffsetLookups, Rebuild, RemovalState, VerificationProgress,
@@ -94,18 +94,20 @@ impl State {
 
 // The follower.
 impl State {
-    /// Reports completed syncs to `notices` from now on.
-    pub(in crate::replica) fn report_syncs_to(&mut self, notices: &Arc<SyncNotices>) {
-        self.follower.retract_notice(self.leader.key());
-        self.follower.report_to(notices);
+    /// Reports completed syncs to `reports` from now on.
+    pub(in crate::replica) fn report_syncs_to(&mut self, reports: &Arc<PendingReports>) {
+        self.follower.report_to(reports);
     }
 
-    pub(in crate::replica) fn sync_notices(&self) -> Option<&Arc<SyncNotices>> {
-        self.follower.notices()
+    pub(in crate::replica) fn pending_reports(&self) -> Option<&Arc<PendingReports>> {
+        self.follower.reports()
     }
 
     /// Records that the leader of `epoch` has found this log to be a prefix of its own.
     pub(in crate::replica) fn validate(&mut self, epoch: LeaderEpoch) {
+        if !self.follower.is_validated_in(epoch) {
+            self.commit.on_successor_progress();
+        }
         self.follower.validate(epoch);
     }
 
@@ -116,13 +118,17 @@ impl State {
     /// Reports no further sync until the leader has validated the log again, because it is about to be truncated.
     pub(in crate::replica) fn invalidate(&mut self) {
         self.follower.invalidate();
-        self.follower.retract_notice(self.leader.key());
     }
 
     /// True if this replica has led, and its successor may still have to fetch its last records.
     pub(in crate::replica) fn is_handing_over(&self) -> bool {
         matches!(self.role, Role::NotLeader { leader, .. } if leader != NO_LEADER)
             && self.follower.has_leader_tail()
+    }
+
+    /// True if this replica has led, and produces wait for its successor to commit their records.
+    pub(in crate::replica) fn has_undecided_produces(&self) -> bool {
+        self.commit.has_undecided_produces()
     }
 
     /// Records that the successor leads, and fetches nothing more from this replica.

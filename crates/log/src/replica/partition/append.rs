@@ -16,7 +16,7 @@ use super::{
     Acks, Append, AppendError, Appended, Partition, Role, State, TxnBegin, TxnEnd, Verification, fault_code,
 };
 use crate::config::topic::Durability;
-use crate::replica::following::sync_notices::SyncNotices;
+use crate::replica::following::pending_reports::PendingReports;
 use crate::replica::leading::leader::{Local, Rules};
 use crate::replica::purgatory::ProduceWaitSlot;
 use crate::replica::settings::PartitionSettings;
@@ -41,6 +41,17 @@ impl Partition {
     #[doc(hidden)]
     pub async fn until_writable(&self, acks: Acks) -> Result<(), ErrorCode> {
         self.lock.until_writable(Write { acks, settings: &self.settings }).await
+    }
+
+    /// True while this broker is elected, and copies the last records of the previous leader. Does not wait.
+    #[doc(hidden)]
+    pub fn is_taking_over(&self) -> bool {
+        self.published_role().is_taking_over()
+    }
+
+    #[doc(hidden)]
+    pub async fn until_taken_over(&self) {
+        self.lock.until_taken_over().await;
     }
 
     /// Begins the verification that a batch is part of a transaction which its coordinator knows of. `None` if the
@@ -420,16 +431,19 @@ impl Partition {
         let mut state = self.lock();
         let outcome = self.serving_reads(&mut state, |state| state.log.end_sync(done));
         self.sync_ended.notify_all();
-        self.after_sync(state, outcome).inspect(|notices| notices.flush());
+        self.after_sync(state, outcome).inspect(|reports| reports.flush());
     }
 
     /// Lets through what has waited for a commit of the journal. Records that it did not cover are committed or synced next.
-    /// Returns a follower's notices, which the caller flushes once for all partitions of the commit.
+    /// Returns a follower's reports, which the caller flushes once for all partitions of the commit.
     #[must_use]
-    pub(in crate::replica) fn journal_committed(self: &Arc<Self>, round: Round) -> Option<Arc<SyncNotices>> {
+    pub(in crate::replica) fn journal_committed(
+        self: &Arc<Self>,
+        round: Round,
+    ) -> Option<Arc<PendingReports>> {
         let Some(mut state) = self.lock_unless_stalled_by_move() else {
             self.when_responsive(move |partition| {
-                partition.journal_committed(round).inspect(|notices| notices.flush());
+                partition.journal_committed(round).inspect(|reports| reports.flush());
             });
             return None;
         };
@@ -441,7 +455,7 @@ impl Partition {
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
         outcome: Option<SyncOutcome>,
-    ) -> Option<Arc<SyncNotices>> {
+    ) -> Option<Arc<PendingReports>> {
         let SyncOutcome { result, again } = outcome?;
         match result {
             Ok(()) => self.report_synced(&mut state),
@@ -451,9 +465,9 @@ impl Partition {
             }
             Err(error) => self.went_offline(&mut state, &error),
         }
-        let notices = state.follower.notices().cloned();
+        let reports = state.follower.reports().cloned();
         self.unlock(state, again);
-        notices
+        reports
     }
 
     fn report_synced(&self, state: &mut State) {
@@ -465,8 +479,8 @@ impl Partition {
         if rules.durability == Durability::Fsync || state.is_alone() {
             self.advance(state, &rules);
         }
-        if let Some(notices) = state.follower.notices() {
-            notices.add((self.topic_id(), self.index()), state.synced_end());
+        if let Some(reports) = state.follower.reports() {
+            reports.add(self.key());
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::config::topic::Durability;
+use crate::replica::partition::SessionRead;
 use crate::replica::partition::{FollowerRead, Rack, Read};
 use crate::replica::test_cluster::{Cluster, DEADLINE, LAG_MS, TOPIC, consumer_read};
 use crate::replica::{FetchWaiter, ProduceWaitSlot};
@@ -63,8 +64,15 @@ async fn leaders_and_followers_report_changes_to_idle_consumers() {
         cluster.produce_each(1, 0..1).await;
         cluster.until_equal().await;
         let (partition, waiter) = (cluster.partition(node), FetchWaiter::new());
-        let watch =
-            |offset| partition.read_or_defer(&consumer_read(offset, true), Some((&waiter, 7))).0.is_quiet;
+        let watch = |offset| {
+            partition
+                .read_or_defer(
+                    &consumer_read(offset, true),
+                    SessionRead { watch: Some((&waiter, 7)), is_ahead: false },
+                )
+                .0
+                .is_quiet
+        };
         assert!(!watch(0) && watch(1));
         cluster.produce_each(1, 1..2).await;
         cluster.until_equal().await;
@@ -88,7 +96,9 @@ async fn a_partition_with_a_follower_in_the_consumers_rack_is_never_idle() {
     cluster.publish(&[broker.into()]);
     let is_idle = |name| {
         let read = Read { rack: Some(Rack { name, listener: "PLAINTEXT" }), ..consumer_read(0, true) };
-        cluster.partition(1).read_or_defer(&read, Some((&FetchWaiter::new(), 0))).0.is_quiet
+        let waiter = FetchWaiter::new();
+        let session = SessionRead { watch: Some((&waiter, 0)), is_ahead: false };
+        cluster.partition(1).read_or_defer(&read, session).0.is_quiet
     };
     assert_eq!(["a", "b"].map(is_idle), [false, true]);
     cluster.stop().await;

@@ -128,6 +128,22 @@ impl PartitionLock {
         self.dir_work().changed.notify_waiters();
     }
 
+    pub(in crate::replica) fn end_handover(&self) {
+        self.role.end_handover();
+        self.dir_work().changed.notify_waiters();
+    }
+
+    /// Waits until the partition is no longer [being taken over](PublishedRole::is_taking_over).
+    pub(super) async fn until_taken_over(&self) {
+        loop {
+            let changed = self.dir_work().changed.notified();
+            if !self.role.is_taking_over() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Waits for as long as it takes, and hands this thread's other tasks over meanwhile. That costs a thread, so requests and tasks that
     /// serve several log directories use [`PartitionLock::lock_for_request`] or [`PartitionLock::lock_unless_stalled`].
     pub(in crate::replica) fn lock(self: &Arc<Self>) -> MutexGuard<'_, State> {

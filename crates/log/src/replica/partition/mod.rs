@@ -47,6 +47,7 @@ use crate::types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, Topi
 
 pub use append_types::{Acks, Append, AppendError, Appended, TxnBegin, TxnEnd, Verification};
 pub(super) use lock::LOCK_ATTEMPTS;
+pub(super) use read::SessionRead;
 pub(super) use read_types::{Deferred, fault_code, read_error_code, verified_read_error_code};
 pub use read_types::{FollowerRead, Isolation, PartitionRead, Rack, Read};
 pub(super) use state::{Role, State, may_be_fetched_again};

@@ -14,7 +14,16 @@ use crate::replica::purgatory::FetchWaiter;
 use crate::replica::state::SessionNews;
 use crate::replica::tiering::{PendingRead, RemoteRead};
 use crate::storage::{Integrity, LogRead, ReadOutcome, StorageError, WaitsFor};
-use crate::types::{Bug, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId};
+use crate::types::{Bug, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, WriteBug};
+
+/// What a fetch session adds to a [`Read`].
+#[derive(Clone, Copy, Default)]
+pub(in crate::replica) struct SessionRead<'a> {
+    /// If a consumer has read everything, the result is quiet and the next change is reported to this waiter, under the given slot.
+    pub(in crate::replica) watch: Option<(&'a Arc<FetchWaiter>, usize)>,
+    /// The read begins behind records that are in flight to the follower, and not at an offset that the follower has reported.
+    pub(in crate::replica) is_ahead: bool,
+}
 
 /// What [`State::read`] leaves for its caller.
 #[derive(Default)]
@@ -32,20 +41,19 @@ impl Partition {
             self.reading(|| self.shared.hooks.verify(self, read));
         }
         match self.lock_for_request() {
-            Ok(state) => self.reading(|| self.read_locked(state, read, None).0),
+            Ok(state) => self.reading(|| self.read_locked(state, read, SessionRead::default()).0),
             Err(error) => PartitionRead::failed(error),
         }
     }
 
-    /// [`Partition::read`], with what the reader would have to wait for. If a consumer has read everything, the result is quiet and the
-    /// next change is reported to the waiter in `watch`, under the given slot.
+    /// [`Partition::read`], with what the reader would have to wait for.
     pub(in crate::replica) fn read_or_defer(
         self: &Arc<Self>,
         read: &Read<'_>,
-        watch: Option<(&Arc<FetchWaiter>, usize)>,
+        session: SessionRead<'_>,
     ) -> (PartitionRead, Option<Deferred>) {
         match self.lock.is_readable().then(|| self.lock_unless_stalled()).flatten() {
-            Some(state) => self.reading(|| self.read_locked(state, read, watch)),
+            Some(state) => self.reading(|| self.read_locked(state, read, session)),
             None => (PartitionRead::failed(ErrorCode::KafkaStorageError), Some(Deferred::Stalled)),
         }
     }
@@ -54,7 +62,7 @@ impl Partition {
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State>,
         read: &Read<'_>,
-        watch: Option<(&Arc<FetchWaiter>, usize)>,
+        session: SessionRead<'_>,
     ) -> (PartitionRead, Option<Deferred>) {
         #[cfg(any(test, feature = "sim"))]
         {
@@ -67,9 +75,6 @@ impl Partition {
         {
             return (PartitionRead::failed(no_lease), None);
         }
-        if read.follower.is_some() && matches!(state.role, Role::NotLeader { .. }) {
-            self.shared.handovers.note_read(self.shared.now());
-        }
         if let Some(node) = read.rack.and_then(|rack| self.preferred_replica(&state, rack, read.offset))
             && state.check_leader_epoch(read.current_leader_epoch).is_ok()
         {
@@ -77,6 +82,12 @@ impl Partition {
         }
         let mut unfinished = Unfinished::default();
         let mut found = state.read(self, read, &mut unfinished).unwrap_or_else(PartitionRead::failed);
+        if read.follower.is_some() && matches!(state.role, Role::NotLeader { .. }) {
+            // Other partitions may fill the rest of the response.
+            let bytes = found.records.as_ref().map_or(0, |records| records.len.max(read.bytes_max));
+            self.shared.handovers.note_read(self.shared.now(), bytes);
+            state.commit.on_successor_read();
+        }
         if found.is_cold {
             return (found, Some(Deferred::Cold));
         }
@@ -87,7 +98,19 @@ impl Partition {
             && follower.is_first
             && !found.is_urgent()
         {
+            assert!(
+                !session.is_ahead || WriteBug::CountsSentRecords.is_planted(),
+                "only an offset that follower {} has reported counts for the ISR and the high watermark of {}",
+                follower.node,
+                self.name()
+            );
             self.fetched(&mut state, read, follower, &mut found);
+        }
+        if let Some(follower) = read.follower.filter(|_| found.records.is_some() && !found.goes_on) {
+            let (_, log_end) = state.log_offsets();
+            if let Some(leader) = state.role.as_leader() {
+                leader.on_sent_all(follower.node, log_end, || self.shared.now());
+            }
         }
         if matches!(found.error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower) {
             found.current_leader = match state.role {
@@ -98,8 +121,9 @@ impl Partition {
             };
         }
         if !found.is_urgent() {
-            let watch = watch.filter(|_| unfinished.remote.is_none());
-            found.is_quiet = self.register_reader(&mut state, read, watch, &found);
+            let session =
+                SessionRead { watch: session.watch.filter(|_| unfinished.remote.is_none()), ..session };
+            found.is_quiet = self.register_reader(&mut state, read, session, &found);
         }
         if let Some(reader) = read.reader.filter(|_| found.records.is_some()) {
             state.damage.sent(reader, read.offset);
@@ -127,14 +151,16 @@ impl Partition {
         &self,
         state: &mut State,
         read: &Read<'_>,
-        watch: Option<(&Arc<FetchWaiter>, usize)>,
+        session: SessionRead<'_>,
         found: &PartitionRead,
     ) -> bool {
         let mut is_idle = match (read.news, &read.follower) {
-            (Some(news), Some(follower)) => state.try_mark_idle(follower.node, news),
+            (Some(news), Some(follower)) => {
+                state.try_mark_idle(follower.node, news, session.is_ahead.then_some(read.offset))
+            }
             _ => false,
         };
-        if let Some((waiter, slot)) = watch
+        if let Some((waiter, slot)) = session.watch
             && found.is_at_end(read)
             && !read.rack.is_some_and(|rack| state.may_redirect(self, rack))
         {

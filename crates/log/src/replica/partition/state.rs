@@ -8,8 +8,8 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::Leader;
 use crate::replica::log_dirs::move_state::MoveSlot;
 use crate::replica::state::{
-    Admission, CommitState, Damage, FollowerState, LeaderState, LocalLog, MirrorState, OffsetLookups,
-    PartitionChange, ProducerOrder, Rebuild, RemovalState, SessionNews, VerificationProgress,
+    Admission, CommitState, Damage, FollowerState, IdleReason, LeaderState, LocalLog, MirrorState,
+    OffsetLookups, PartitionChange, ProducerOrder, Rebuild, RemovalState, SessionNews, VerificationProgress,
 };
 use crate::schema::mirror::TopicState;
 use crate::storage::Log;
@@ -348,15 +348,26 @@ impl State {
         self.commit.close_subscriptions();
     }
 
-    /// Lets a follower that has just been served skip the partition. Returns false if it could miss something.
-    pub(super) fn try_mark_idle(&mut self, node: NodeId, news: &Arc<SessionNews>) -> bool {
+    /// Lets a follower that has just been served skip the partition. Returns false if it could miss something. `sent_to` is the end of the
+    /// records that are in flight to it, if any are.
+    pub(super) fn try_mark_idle(
+        &mut self,
+        node: NodeId,
+        news: &Arc<SessionNews>,
+        sent_to: Option<Offset>,
+    ) -> bool {
         let Some(log_end) = self.log_if_any().map(|log| log.log_end_offset()) else { return false };
         let Role::Leader(leader) = &self.role else { return false };
+        if let Some(sent_to) = sent_to {
+            // The follower names the partition when it has processed them.
+            return sent_to == log_end && self.leader.add_idle(node, news, IdleReason::SentAll);
+        }
         // A replica outside the ISR holds the high watermark back until a timeout, which only a read notices. With a full ISR, every
         // advance has an event, so the follower need not poll for it.
         let is_isr_full = leader.isr().len() > leader.followers().len();
         let settled_to = if is_isr_full { log_end } else { self.commit.high_watermark() };
-        leader.has_everything(node, log_end, settled_to) && self.leader.add_idle(node, news)
+        leader.has_everything(node, log_end, settled_to)
+            && self.leader.add_idle(node, news, IdleReason::ConfirmedAll)
     }
 }
 

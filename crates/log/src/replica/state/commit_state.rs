@@ -1,6 +1,7 @@
 //! A partition's high watermark, and the produces and consumer fetches that wait at the partition.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -9,6 +10,11 @@ use crate::types::{ErrorCode, Offset};
 
 /// More bytes than any fetch waits for.
 const UNKNOWN_BYTES: i64 = 1 << 31;
+
+/// How long the produces of a previous leader wait for a sign of progress: the next leader validates this log, or the high watermark rises.
+const DECIDED_WITHIN: Duration = Duration::from_secs(2);
+/// The same after the next leader has read this log. Its response may take 3 s.
+const SUCCESSOR_READS_WITHIN: Duration = Duration::from_secs(4);
 
 /// Completes waiting requests as records are committed. The caller decides how far the high watermark may advance.
 pub(in crate::replica) struct CommitState {
@@ -58,6 +64,7 @@ impl CommitState {
         assert!(to <= log_end, "the high watermark {to} is within the log, which ends at {log_end}");
         self.high_watermark = to;
         self.produces.passed(to, error);
+        self.on_successor_progress();
         if let Some(watch) = &self.watch {
             watch.send_replace(to);
         }
@@ -92,8 +99,26 @@ impl CommitState {
 
     /// Produces keep waiting for the high watermark, because the next leader may have their records. A local sync no longer counts.
     pub(in crate::replica) fn on_leadership_lost(&mut self) {
-        self.produces.leave_undecided();
+        self.produces.leave_undecided(DECIDED_WITHIN);
         self.flushes.fail(ErrorCode::NotLeaderOrFollower);
+    }
+
+    /// Keeps undecided produces waiting. If they failed, their clients would write the records that the next leader is copying again.
+    pub(in crate::replica) fn on_successor_read(&mut self) {
+        if self.produces.are_undecided() {
+            self.produces.leave_undecided(SUCCESSOR_READS_WITHIN);
+        }
+    }
+
+    /// Keeps undecided produces waiting while the next leader replicates their records.
+    pub(in crate::replica) fn on_successor_progress(&mut self) {
+        if self.produces.are_undecided() {
+            self.produces.leave_undecided(DECIDED_WITHIN);
+        }
+    }
+
+    pub(in crate::replica) fn has_undecided_produces(&self) -> bool {
+        self.produces.are_undecided()
     }
 
     /// Makes part `index` of a produce wait until the high watermark reaches `end`, unless it already has.

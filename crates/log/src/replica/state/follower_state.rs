@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::replica::following::sync_notices::SyncNotices;
-use crate::types::{LeaderEpoch, Ms, Offset, PartitionIndex, TopicId};
+use crate::replica::following::pending_reports::PendingReports;
+use crate::types::{LeaderEpoch, Ms, Offset};
 
 const NOT_VALIDATED: LeaderEpoch = -1;
 
 /// The follower side of one partition.
 pub(in crate::replica) struct FollowerState {
-    /// The fetcher's queue of notices, while another broker leads.
-    notices: Option<Arc<SyncNotices>>,
+    /// The fetcher's queue, while another broker leads.
+    reports: Option<Arc<PendingReports>>,
     validated_epoch: LeaderEpoch,
     lag: u32,
     /// When a fetch last took the log to the leader's high watermark while the replica was outside the ISR.
@@ -22,7 +22,7 @@ pub(in crate::replica) struct FollowerState {
 impl FollowerState {
     pub(in crate::replica) fn new() -> FollowerState {
         FollowerState {
-            notices: None,
+            reports: None,
             validated_epoch: NOT_VALIDATED,
             lag: 0,
             caught_up_at: None,
@@ -30,16 +30,16 @@ impl FollowerState {
         }
     }
 
-    pub(in crate::replica) fn notices(&self) -> Option<&Arc<SyncNotices>> {
-        self.notices.as_ref()
+    pub(in crate::replica) fn reports(&self) -> Option<&Arc<PendingReports>> {
+        self.reports.as_ref()
     }
 
-    pub(in crate::replica) fn report_to(&mut self, notices: &Arc<SyncNotices>) {
-        self.notices = Some(Arc::clone(notices));
+    pub(in crate::replica) fn report_to(&mut self, reports: &Arc<PendingReports>) {
+        self.reports = Some(Arc::clone(reports));
     }
 
     pub(in crate::replica) fn stop_reporting(&mut self) {
-        self.notices = None;
+        self.reports = None;
     }
 
     /// Records that the leader of `epoch` has found this log to be a prefix of its own.
@@ -92,13 +92,6 @@ impl FollowerState {
 
     pub(in crate::replica) fn caught_up_at(&self) -> Option<Ms> {
         self.caught_up_at
-    }
-
-    /// Keeps a queued sync notice from being sent once the log may be truncated.
-    pub(in crate::replica) fn retract_notice(&self, key: (TopicId, PartitionIndex)) {
-        if let Some(notices) = &self.notices {
-            notices.retract(key);
-        }
     }
 }
 

@@ -5,6 +5,8 @@
 //!
 //! A follower shows that it keeps up by reading. So when it stops being idle, it counts as caught up until its session's last round,
 //! and the leader reaches the same ISR decisions as if no round had been skipped.
+//!
+//! A follower to which every record is in flight skips the partition too, until it reports them. It gets no such credit.
 
 use std::sync::Arc;
 
@@ -25,11 +27,18 @@ pub(in crate::replica) enum PartitionChange {
     Urgent,
 }
 
+/// Why a follower skips a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::replica) enum IdleReason {
+    ConfirmedAll,
+    SentAll,
+}
+
 /// The leader side of one partition. Unlike [`Leader`], which has the ISR and the followers' offsets, it outlives a leader epoch.
 pub(in crate::replica) struct LeaderState {
     key: (TopicId, PartitionIndex),
     fetches: WaitingFetches,
-    idle: Vec<(NodeId, Arc<SessionNews>)>,
+    idle: Vec<(NodeId, Arc<SessionNews>, IdleReason)>,
     led_since: Offset,
 }
 
@@ -41,10 +50,6 @@ impl LeaderState {
             idle: Vec::new(),
             led_since: -1,
         }
-    }
-
-    pub(in crate::replica) fn key(&self) -> (TopicId, PartitionIndex) {
-        self.key
     }
 
     /// The metadata offset that earlier leaders have to reach before this one serves clients, or -1 if there were none.
@@ -73,8 +78,8 @@ impl LeaderState {
     }
 
     fn notify_idle(&mut self, bytes: i64, mut leader: Option<&mut Leader>) {
-        while let Some((node, news)) = self.idle.pop() {
-            if let Some(leader) = &mut leader {
+        while let Some((node, news, reason)) = self.idle.pop() {
+            if let (Some(leader), IdleReason::ConfirmedAll) = (&mut leader, reason) {
                 leader.stood_still(node, news.round_at());
             }
             if let Some(waiter) = news.report(self.key, bytes) {
@@ -86,20 +91,32 @@ impl LeaderState {
 
     /// Reports the next change to `news`. Returns false if another session of the follower is registered and has had a round at least as
     /// recently. The follower may have abandoned this session, so it has to keep reading the partition.
-    pub(in crate::replica) fn add_idle(&mut self, node: NodeId, news: &Arc<SessionNews>) -> bool {
-        match self.idle.iter_mut().find(|(known, _)| *known == node) {
-            Some((_, known)) if Arc::ptr_eq(known, news) => {}
-            Some((_, known)) if known.round_at() >= news.round_at() => return false,
-            Some((_, known)) => *known = Arc::clone(news),
-            None => self.idle.push((node, Arc::clone(news))),
+    pub(in crate::replica) fn add_idle(
+        &mut self,
+        node: NodeId,
+        news: &Arc<SessionNews>,
+        reason: IdleReason,
+    ) -> bool {
+        match self.idle.iter_mut().find(|(known, ..)| *known == node) {
+            Some((_, known, known_reason)) if Arc::ptr_eq(known, news) => *known_reason = reason,
+            Some((_, known, _)) if known.round_at() >= news.round_at() => return false,
+            Some(known) => {
+                // The displaced session may be the one that stays, while a replica moves to another fetcher. So it reads the partition again.
+                let (_, displaced, _) = std::mem::replace(known, (node, Arc::clone(news), reason));
+                if let Some(waiter) = displaced.report(self.key, 0) {
+                    self.fetches.add(&waiter);
+                }
+            }
+            None => self.idle.push((node, Arc::clone(news), reason)),
         }
         true
     }
 
     /// Unregisters a session that no longer fetches the partition.
     pub(in crate::replica) fn remove_idle(&mut self, session: &Arc<SessionNews>, leader: &mut Leader) {
-        if let Some(at) = self.idle.iter().position(|(_, known)| Arc::ptr_eq(known, session)) {
-            let (node, news) = self.idle.swap_remove(at);
+        if let Some(at) = self.idle.iter().position(|(_, known, _)| Arc::ptr_eq(known, session))
+            && let (node, news, IdleReason::ConfirmedAll) = self.idle.swap_remove(at)
+        {
             leader.stood_still(node, news.round_at());
         }
     }
@@ -127,7 +144,7 @@ mod tests {
     #[test]
     fn a_routine_change_is_reported_once_and_leaves_the_fetch_waiting_for_an_append() {
         let (mut state, news) = (LeaderState::new(TOPIC, 0), waiting_session(0));
-        assert!(state.add_idle(2, &news));
+        assert!(state.add_idle(2, &news, IdleReason::ConfirmedAll));
         state.on_change(PartitionChange::Routine, None);
         assert_eq!((news.take().len(), state.fetches().len()), (1, 1));
         state.on_append(100, None);
@@ -137,7 +154,11 @@ mod tests {
     #[test]
     fn only_the_most_recent_session_of_a_follower_is_idle() {
         let (mut state, old, new) = (LeaderState::new(TOPIC, 0), waiting_session(1), waiting_session(2));
-        assert_eq!([&old, &new, &old].map(|news| state.add_idle(2, news)), [true, true, false]);
+        assert_eq!(
+            [&old, &new, &old].map(|news| state.add_idle(2, news, IdleReason::ConfirmedAll)),
+            [true, true, false]
+        );
+        assert_eq!((old.take().len(), state.fetches().len()), (1, 1), "the displaced session reads again");
         state.on_change(PartitionChange::Urgent, None);
         assert_eq!((old.take().len(), new.take().len()), (0, 1));
     }

@@ -31,7 +31,7 @@ pub(super) use commit_state::CommitState;
 pub(super) use damage::Damage;
 pub use damage::Reader;
 pub(super) use follower_state::FollowerState;
-pub(super) use leader_state::{LeaderState, PartitionChange};
+pub(super) use leader_state::{IdleReason, LeaderState, PartitionChange};
 pub(super) use local_log::{LocalLog, SyncOutcome, SyncRequest};
 pub(super) use mirror_state::MirrorState;
 pub(super) use offset_lookups::OffsetLookups;

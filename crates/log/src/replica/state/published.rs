@@ -18,6 +18,8 @@ pub(in crate::replica) struct PublishedRole {
     changing_since: AtomicI64,
     /// Whether the newest metadata names this broker as the leader.
     is_assigned_leader: AtomicBool,
+    /// The number of tasks that copy the last records of a previous leader.
+    handovers: AtomicU32,
 }
 
 impl PublishedRole {
@@ -27,6 +29,7 @@ impl PublishedRole {
             changes: 0.into(),
             changing_since: 0.into(),
             is_assigned_leader: false.into(),
+            handovers: 0.into(),
         }
     }
 
@@ -63,6 +66,20 @@ impl PublishedRole {
     /// Since when the assigned leader has been waiting for a queued change, if it is.
     pub(in crate::replica) fn awaited_since(&self) -> Option<Ms> {
         (self.is_outdated() && self.is_assigned_leader()).then(|| self.changing_since.load(Ordering::Acquire))
+    }
+
+    /// True while this broker is elected, and leads as soon as it has the last records of the previous leader.
+    pub(in crate::replica) fn is_taking_over(&self) -> bool {
+        self.handovers.load(Ordering::Acquire) > 0 && self.is_assigned_leader()
+    }
+
+    pub(in crate::replica) fn begin_handover(&self) {
+        self.handovers.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(in crate::replica) fn end_handover(&self) {
+        let before = self.handovers.fetch_sub(1, Ordering::AcqRel);
+        assert!(before > 0, "a handover ends that has not begun");
     }
 
     pub(in crate::replica) fn begin_change(&self, now: Ms) {

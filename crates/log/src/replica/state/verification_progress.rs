@@ -7,6 +7,10 @@ use crate::types::LeaderEpoch;
 pub(in crate::replica) enum VerificationProgress {
     #[default]
     NotStarted,
+    /// The previous leader may have produces that wait for the high watermark.
+    AwaitingCommit(LeaderEpoch),
+    /// It has had the time to acknowledge them.
+    Committed(LeaderEpoch),
     Running(LeaderEpoch),
     Intact(LeaderEpoch),
 }

@@ -12,7 +12,7 @@ use super::{DirPools, Tiering, TieringError};
 use crate::config::internal_topics::is_always_false;
 use crate::config::remote_storage::TopicTiering;
 use crate::metadata::{ConfigResource, MetadataImage};
-use crate::replica::compaction::peers::SLOT;
+use crate::replica::following::leader_endpoint::SIDE_SLOT;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{Partition, Role};
 use crate::tiered::{Limit, PartitionKey};
@@ -109,7 +109,7 @@ impl TieringTasks {
             if node == self.replicas.node_id {
                 continue;
             }
-            let endpoint = self.replicas.fetchers.get()?.endpoint(node, SLOT);
+            let endpoint = self.replicas.fetchers.get()?.endpoint(node, SIDE_SLOT);
             if Coverage::new(partition).local_start_on(&*endpoint).await.is_some_and(|start| start <= offset)
             {
                 return Some(node);

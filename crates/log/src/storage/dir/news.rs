@@ -10,6 +10,7 @@ pub struct DirNews {
     /// Something is to be told to the controller.
     changed: Notify,
     room_changes: AtomicU64,
+    room_changed: Notify,
 }
 
 impl DirNews {
@@ -23,11 +24,17 @@ impl DirNews {
         self.room_changes.load(Ordering::Acquire)
     }
 
+    /// Waits for the next increment of [`DirNews::room_changes`].
+    pub(crate) async fn room_changed(&self) {
+        self.room_changed.notified().await;
+    }
+
     pub(super) fn notify_changed(&self) {
         self.changed.notify_one();
     }
 
     pub(super) fn count_room_change(&self) {
         self.room_changes.fetch_add(1, Ordering::AcqRel);
+        self.room_changed.notify_waiters();
     }
 }

@@ -1,22 +1,20 @@
-//! A real follower against a leader whose every response the test controls.
+//! A real follower against a leader that does not stream, and whose every response the test controls.
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{advance, timeout};
+use tokio::time::timeout;
 
 use super::*;
 use crate::config::topic::Durability;
 use crate::env::net::BoxFuture;
 use crate::replica::following::assignment::Fetchers;
 use crate::replica::following::followed::FollowerReplica;
-use crate::replica::following::sync_notices::REPEAT_AFTER;
 use crate::replica::integrity::damage::Repair;
 use crate::replica::test_cluster::{Cluster, DEADLINE, TOPIC};
 use crate::replica::{
-    Asked, BoundsAnswer, EndpointError, FetchedFrom, FetchedPartition, FollowerFetchAnswer,
-    FollowerFetchRequest, SyncedPartition,
+    Asked, BoundsAnswer, FetchedPartition, FollowerFetchAnswer, FollowerFetchRequest, LeaderEndpoint,
 };
-use crate::types::{ErrorCode, Offset, WriteBug};
+use crate::types::{ErrorCode, Offset};
 use crate::wire::records::BatchBuilder;
 
 /// The synced offsets of a request, and its response. Dropping the sender fails the request.
@@ -128,23 +126,10 @@ impl Script {
         respond
     }
 
-    /// Leaves as many notices without a response as may be in flight, and queues the offset [`QUEUED`] behind them.
-    async fn fill_window(&mut self) -> Vec<oneshot::Sender<()>> {
-        let mut in_flight = Vec::new();
-        for end in 2..QUEUED {
-            in_flight.push(self.notice_of(end).await);
-        }
-        self.sync_to(QUEUED).await;
-        self.assert_no_notice().await;
-        in_flight
-    }
-
     async fn assert_no_notice(&mut self) {
-        assert!(timeout(REPEAT_AFTER / 10, self.notices.recv()).await.is_err());
+        assert!(timeout(10 * END_WAIT_AFTER, self.notices.recv()).await.is_err());
     }
 }
-
-const QUEUED: Offset = IN_FLIGHT_MAX as Offset + 2;
 
 fn batch(offset: Offset) -> Bytes {
     let mut batch = BatchBuilder::new(offset).leader_epoch(0);
@@ -153,63 +138,35 @@ fn batch(offset: Offset) -> Bytes {
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_overlap_up_to_a_limit_and_complete_in_any_order() {
+async fn syncs_during_a_notice_are_merged_into_the_next_one_and_a_fetch_repeats_it() {
     let mut script = Script::start().await;
-    let mut in_flight = script.fill_window().await;
-    in_flight.pop().unwrap().send(()).unwrap();
-    assert_eq!(next(&mut script.notices).await.0, [QUEUED]);
+    let in_flight = script.notice_of(2).await;
+    for end in [3, 4] {
+        script.sync_to(end).await;
+        script.assert_no_notice().await;
+    }
+    in_flight.send(()).unwrap();
+    assert_eq!(next(&mut script.notices).await.0, [4]);
+    assert_eq!(script.respond(Bytes::new()).await, [4]);
     script.cluster.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_replaces_a_queued_notice() {
-    let mut script = Script::start().await;
-    let mut in_flight = script.fill_window().await;
-    assert_eq!(script.respond(Bytes::new()).await, [QUEUED]);
-    in_flight.pop().unwrap().send(()).unwrap();
-    script.assert_no_notice().await;
-    script.cluster.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn truncation_and_corruption_retract_a_queued_notice() {
+async fn a_sync_is_not_reported_after_truncation_or_corruption() {
     for is_corrupt in [false, true] {
         let mut script = Script::start().await;
-        let mut in_flight = script.fill_window().await;
+        let in_flight = script.notice_of(2).await;
+        script.sync_to(3).await;
         if is_corrupt {
             Repair::new(&script.cluster.partition(2)).leave_if_damaged();
         } else {
             FollowerReplica::new(&script.cluster.partition(2), 0).truncate(1).unwrap();
         }
         script.cluster.partition(2).sync();
-        in_flight.pop().unwrap().send(()).unwrap();
+        in_flight.send(()).unwrap();
         script.assert_no_notice().await;
         script.cluster.stop().await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn without_retraction_a_notice_reports_truncated_records() {
-    let mut script = Script::start().await;
-    let mut in_flight = script.fill_window().await;
-    WriteBug::SendsRetractedNotice.plant();
-    FollowerReplica::new(&script.cluster.partition(2), 0).truncate(1).unwrap();
-    script.cluster.partition(2).sync();
-    in_flight.pop().unwrap().send(()).unwrap();
-    assert_eq!(next(&mut script.notices).await.0, [QUEUED]);
-    script.cluster.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_fetch_repeats_a_delivered_notice_once_and_only_after_a_delay() {
-    let mut script = Script::start().await;
-    script.notice_of(2).await.send(()).unwrap();
-    assert!(script.respond(Bytes::new()).await.is_empty());
-    advance(REPEAT_AFTER).await;
-    assert_eq!(script.respond(Bytes::new()).await, [2]);
-    advance(REPEAT_AFTER).await;
-    assert!(script.respond(Bytes::new()).await.is_empty());
-    script.cluster.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,40 +180,7 @@ async fn a_lost_notice_ends_the_wait_and_the_next_fetch_replaces_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sync_that_ends_while_a_fetch_is_planned_keeps_its_notice() {
-    let notices = SyncNotices::default();
-    notices.add((TOPIC, 0), Some((0, 1)));
-    assert_eq!(notices.take_fetched(), [(TOPIC, 0)]);
-    notices.add((TOPIC, 0), Some((0, 2)));
-    notices.carried_by(&[FetchedFrom {
-        topic_id: TOPIC,
-        partition: 0,
-        offset: 2,
-        last_fetched_epoch: 0,
-        leader_epoch: 0,
-        log_start: 0,
-        synced: 1,
-        bytes_max: 1,
-    }]);
-    assert_eq!(notices.take(Instant::now()).0[0].synced, 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sync_before_the_log_is_validated_is_reported_only_by_a_fetch() {
-    let notices = SyncNotices::default();
-    notices.add((TOPIC, 0), None);
-    assert!(notices.take(Instant::now()).0.is_empty());
-    assert_eq!(notices.take_fetched(), [(TOPIC, 0)]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_leader_keeps_the_highest_of_reordered_notices() {
-    assert_eq!(synced_after_reordered_notices().await, Some(3));
-    WriteBug::TakesOvertakenNotice.plant();
-    assert_eq!(synced_after_reordered_notices().await, Some(2));
-}
-
-async fn synced_after_reordered_notices() -> Option<Offset> {
     let cluster = Cluster::with_partition(Durability::Replicated, 1);
     cluster.produce(1, "a").await.unwrap();
     cluster
@@ -276,5 +200,5 @@ async fn synced_after_reordered_notices() -> Option<Offset> {
         _ => None,
     };
     cluster.stop().await;
-    synced
+    assert_eq!(synced, Some(3));
 }
