@@ -47,10 +47,13 @@ pub(super) async fn run(out: &Output, client: &AdminClient, args: &ElectArgs) ->
         );
         out.confirm(args.confirmation, &question)?;
     }
-    let results = match args.confirmation.dry_run {
+    let mut results = match args.confirmation.dry_run {
         false => elections::elect(client, election, &partitions).await?,
         true => states.keys().map(|it| (it.clone(), Ok(true))).collect_btree(),
     };
+    if !args.unclean && !args.confirmation.dry_run {
+        elections::confirm_preferred(client, &mut results).await?;
+    }
     let mut items = Vec::new();
     for (it, result) in results.iter().filter(|(_, result)| !matches!(result, Ok(false))) {
         items.push(out.item(json::Election { topic: &it.topic, partition: it.partition }, result));
