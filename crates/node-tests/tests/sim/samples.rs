@@ -10,7 +10,7 @@ use crate::sim::{cluster, mirror, runner};
 
 /// Each block of this many cluster seeds adds features to the blocks below it.
 const SEEDS_PER_BLOCK: u64 = 100_000;
-const BLOCKS: u64 = 10;
+const BLOCKS: u64 = 11;
 
 #[test]
 fn a_single_node_passes() {

@@ -16,6 +16,8 @@ mod files;
 mod health;
 mod internal_corruption;
 mod latency;
+#[doc(hidden)]
+pub mod links;
 mod member;
 mod metadata_disk;
 #[doc(hidden)]
@@ -36,6 +38,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::links::LinkPlan;
 use self::security::SecurityPlan;
 use self::sizes::SizePlan;
 use self::tiering::TieringPlan;
@@ -70,11 +73,12 @@ pub fn run(options: &ClusterOptions) -> Outcome {
 }
 
 fn run_with(options: &ClusterOptions, simulate: impl FnOnce(&mut Cluster) -> Work<'_>) -> Outcome {
-    let history = OnceCell::new();
+    let (history, links) = (OnceCell::new(), LinkPlan::from_seed(options.base.seed, options.nodes as usize));
     let run = async {
         let clock = Arc::new(SimClock::new());
         let model = history.get_or_init(|| Model::new(&options.base, clock, true));
         let mut cluster = Cluster::new(options, model);
+        links.iter().for_each(|links| links.apply(&cluster.world()));
         if let Err(why) = simulate(&mut cluster).await {
             model.violated(why);
         }
@@ -87,9 +91,10 @@ fn run_with(options: &ClusterOptions, simulate: impl FnOnce(&mut Cluster) -> Wor
         cluster.tasks.kill();
         cluster.tasks.ended().await;
     };
-    Threshold::set_all(
-        SizePlan::from_seed(options.base.seed).map(|sizes| sizes.thresholds).unwrap_or_default(),
-    );
+    let mut thresholds =
+        SizePlan::from_seed(options.base.seed).map(|sizes| sizes.thresholds).unwrap_or_default();
+    thresholds.extend(links.iter().flat_map(|links| &links.thresholds));
+    Threshold::set_all(thresholds);
     let outcome = play(&options.base, Some(options), &history, Box::pin(run));
     Threshold::set_all(Vec::new());
     outcome

@@ -62,6 +62,9 @@ pub(crate) struct Args {
     /// Plants a bug in tiered storage, which seeds 600000 to 699999 use
     #[arg(long, requires = "cluster", value_parser = |name: &str| named(&TieringBug::ALL, name))]
     tiering_bug: Option<TieringBug>,
+    /// Plants a bug in the replication stream, which seeds from 1000000 on use
+    #[arg(long, value_parser = |name: &str| named(&cluster::links::STREAM_BUGS, name))]
+    stream_bug: Option<backup::WriteBug>,
     /// Shows all that happened in each run
     #[arg(long)]
     trace: bool,
@@ -114,6 +117,7 @@ pub(crate) fn run(args: &Args) -> bool {
         let filter = tracing_subscriber::EnvFilter::new(format!("{level},openraft={}", args.raft_log));
         tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().with_env_filter(filter).init();
     }
+    args.stream_bug.into_iter().for_each(backup::WriteBug::plant);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let first = args.seed.unwrap_or(now.as_secs() * 1000);
     let runs = args.runs.unwrap_or(match (args.minutes, args.seed) {
@@ -210,7 +214,8 @@ pub(crate) fn run(args: &Args) -> bool {
                 }
                 false => format!("{}{mode}{bug}", outcome.command()),
             };
-            println!("seed {seed}: {violation}\n  again: {command}");
+            let stream_bug = args.stream_bug.map(|bug| format!(" --stream-bug {bug:?}")).unwrap_or_default();
+            println!("seed {seed}: {violation}\n  again: {command}{stream_bug}");
             if !args.keep_going {
                 break;
             }

@@ -18,6 +18,9 @@ mod isolated_controller;
 #[path = "log_dirs_test.rs"]
 mod log_dirs;
 
+#[path = "long_link_test.rs"]
+mod long_link;
+
 #[path = "old_metadata_test.rs"]
 mod old_metadata;
 

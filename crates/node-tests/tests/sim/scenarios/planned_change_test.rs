@@ -16,7 +16,7 @@ use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData
 use crate::types::NodeId;
 use crate::wire::records::BatchBuilder;
 
-const CONTROLLER: NodeId = 4;
+pub(super) const CONTROLLER: NodeId = 4;
 
 fn segment_path(topic: &str) -> PathBuf {
     Path::new("/data").join(format!("{topic}-0/{:020}.log", 0))
@@ -27,11 +27,11 @@ fn segment(cluster: &Scenario, node: NodeId, topic: &str) -> Vec<u8> {
 }
 
 /// Reassigns the topic's partition, and elects its preferred leader.
-async fn reassign(cluster: &Scenario, topic: &'static str, replicas: &[NodeId]) {
+pub(super) async fn reassign(cluster: &Scenario, topic: &'static str, replicas: &[NodeId]) {
     ask(&mut cluster.client(3).await, &[(name(topic), 0, replicas.to_vec())]).await.unwrap();
 }
 
-async fn until(cluster: &Scenario, topic: &str, holds: impl Fn(&Partition) -> bool) {
+pub(super) async fn until(cluster: &Scenario, topic: &str, holds: impl Fn(&Partition) -> bool) {
     let began = Instant::now();
     loop {
         let image = cluster.image(CONTROLLER);
@@ -45,7 +45,7 @@ async fn until(cluster: &Scenario, topic: &str, holds: impl Fn(&Partition) -> bo
 }
 
 /// Produces a record of so many bytes to broker 1 with `acks=1`. Returns true if it is acknowledged.
-async fn produce_large(cluster: &Scenario, topic: &'static str, bytes: usize) -> bool {
+pub(super) async fn produce_large(cluster: &Scenario, topic: &'static str, bytes: usize) -> bool {
     let mut batch = BatchBuilder::new(0);
     batch.append(0, None, Some(&vec![7; bytes]));
     let data = PartitionProduceData::default().with_records(Some(batch.finish().into()));
@@ -55,7 +55,7 @@ async fn produce_large(cluster: &Scenario, topic: &'static str, bytes: usize) ->
     response.responses[0].partition_responses[0].error_code == 0
 }
 
-async fn set_config(cluster: &Scenario, kind: ConfigKind, name: &str, key: String, value: &str) {
+pub(super) async fn set_config(cluster: &Scenario, kind: ConfigKind, name: &str, key: String, value: &str) {
     let change = ConfigChange { key, operation: ConfigOperation::Set, value: Some(value.to_owned()) };
     configs::alter(&cluster.admin(1).await, kind, name, &[change], false).await.unwrap();
 }

@@ -156,7 +156,7 @@ pub(super) struct Scenario {
     pub(super) hosts: BTreeMap<NodeId, Host>,
     brokers: Vec<NodeId>,
     controllers: Vec<NodeId>,
-    clients: SimNet,
+    pub(super) clients: SimNet,
     healed: Healed,
     rng: Mutex<Rng>,
 }

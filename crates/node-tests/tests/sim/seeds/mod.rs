@@ -4,6 +4,7 @@ mod backup;
 mod balance;
 mod cluster;
 mod episodes;
+mod links;
 mod mirror;
 mod planned_work;
 mod schema_registry;
