@@ -4,14 +4,18 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -352,8 +356,98 @@ func kafkaGoReaderFirst() {
 	must(group.Close())
 }
 
+// The load of a bulk producer. rig/bulk.py describes the input and the output.
+type bulkLoad struct {
+	name, acks                  string
+	valueBytes, window, pauseMs int
+	isStopped                   atomic.Bool
+}
+
+func readBulkLoad() *bulkLoad {
+	load, input := &bulkLoad{}, bufio.NewReader(os.Stdin)
+	_, err := fmt.Fscanln(input, &load.name, &load.valueBytes, &load.window, &load.pauseMs, &load.acks)
+	must(err)
+	go func() {
+		io.Copy(io.Discard, input)
+		load.isStopped.Store(true)
+	}()
+	return load
+}
+
+// Waits for the load's pause, and returns the key and the value of a record.
+func (load *bulkLoad) record(sequence int) ([]byte, []byte) {
+	time.Sleep(time.Duration(load.pauseMs) * time.Millisecond)
+	return fmt.Appendf(nil, "%s:%d", load.name, sequence), make([]byte, load.valueBytes)
+}
+
+func reportSend(sequence int, err error) {
+	if err == nil {
+		fmt.Println(sequence)
+	} else {
+		fmt.Printf("%d %q\n", sequence, err)
+	}
+}
+
+func saramaBulk() {
+	load, config := readBulkLoad(), sarama.NewConfig()
+	config.Producer.Return.Successes = true
+	if load.acks == "all" {
+		config.Producer.RequiredAcks = sarama.WaitForAll
+	}
+	producer, err := sarama.NewAsyncProducer(strings.Split(bootstrap, ","), config)
+	must(err)
+	window := make(chan struct{}, load.window)
+	go func() {
+		for message := range producer.Successes() {
+			reportSend(message.Metadata.(int), nil)
+			<-window
+		}
+	}()
+	go func() {
+		for failure := range producer.Errors() {
+			reportSend(failure.Msg.Metadata.(int), failure.Err)
+			<-window
+		}
+	}()
+	for sequence := 0; !load.isStopped.Load(); sequence++ {
+		window <- struct{}{}
+		key, value := load.record(sequence)
+		producer.Input() <- &sarama.ProducerMessage{Topic: name, Key: sarama.ByteEncoder(key), Value: sarama.ByteEncoder(value), Metadata: sequence}
+	}
+	// The whole window is free once every send has been reported.
+	for range load.window {
+		window <- struct{}{}
+	}
+	must(producer.Close())
+}
+
+// The Writer is synchronous by default, so each call writes one window.
+func kafkaGoBulk() {
+	load := readBulkLoad()
+	writer := &kafka.Writer{Addr: kafka.TCP(strings.Split(bootstrap, ",")...), Topic: name}
+	if load.acks == "all" {
+		writer.RequiredAcks = kafka.RequireAll
+	}
+	for first := 0; !load.isStopped.Load(); first += load.window {
+		messages := make([]kafka.Message, load.window)
+		for n := range messages {
+			messages[n].Key, messages[n].Value = load.record(first + n)
+		}
+		err := writer.WriteMessages(context.Background(), messages...)
+		var each kafka.WriteErrors
+		for n := range messages {
+			if errors.As(err, &each) {
+				reportSend(first+n, each[n])
+			} else {
+				reportSend(first+n, err)
+			}
+		}
+	}
+	must(writer.Close())
+}
+
 func main() {
-	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "franz-schemas": franzSchemas, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst}
+	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "franz-schemas": franzSchemas, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst, "sarama-bulk": saramaBulk, "kafka-go-bulk": kafkaGoBulk}
 	if len(os.Args) != 4 || checks[os.Args[3]] == nil {
 		fmt.Fprintln(os.Stderr, "go-client BOOTSTRAP NAME CHECK")
 		os.Exit(2)
