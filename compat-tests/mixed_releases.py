@@ -7,19 +7,22 @@ import subprocess
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from rig import places
 from rig.admin import create_topics
+from rig.bulk import BulkLoad, Workload, table
 from rig.cli import cli, replicas, result
 from rig.cluster import Cluster
+from rig.links import Links
 from rig.load import Load, check, fill
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
 
-COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe", "0.4.0": "f2cab90d"}
+COMMITS = {"0.2.0": "163ea1b", "0.3.0": "6ecdbfe", "0.4.0": "f2cab90d", "0.5.0": "5bbf3cfe"}
 # The releases run too briefly to repay optimising all of their dependencies.
 BUILD = ["cargo", "build", "--locked", "--bin", "ottla",
          "--config=profile.dev.debug=false", "--config=profile.dev.incremental=false", "--config=profile.dev.package.'*'.opt-level=0"]
@@ -45,6 +48,12 @@ def build_release(commit: str) -> Path:
             subprocess.run([*BUILD, "--target-dir", BUILD_DIR], cwd=source, check=True)
             shutil.move(BUILD_DIR / "debug/ottla", binary)
     return binary
+
+
+def version_of(binary: Path) -> tuple[int, int]:
+    """The major and minor version."""
+    major, minor = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[1].split(".")[:2]
+    return int(major), int(minor)
 
 
 def test_both_releases_lead_and_follow(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
@@ -78,7 +87,56 @@ def test_both_releases_lead_and_follow(released: Path, ends: Callable[[Cluster],
         assert len({(node.data / f"{topic}-0" / f"{0:020}.log").read_bytes() for node in cluster.nodes}) == 1, f"the replicas of {topic} differ"
 
 
+def test_a_rolling_upgrade_and_rollback_under_load_lose_nothing(released: Path, ends: Callable[[Any], Any]) -> None:
+    if version_of(released) < (0, 5):
+        pytest.skip("before 0.5.0, a planned leader change can lose acks=1 records")
+    # The long lease keeps a busy machine from causing unplanned leader changes, which may lose acks=1 records.
+    cluster = ends(Cluster("mixed-rolling", properties={"broker.lease.ms": 6000}))
+    # Replication streams only on links whose round trip exceeds 0.5 ms.
+    ends(Links(cluster, delay=0.002))
+    for node in cluster.nodes:
+        node.program = released
+    cluster.start()
+    # Each node leads a partition, so that each release leads and follows while the cluster is mixed.
+    topics = {f"prefers-{replicas[0]}": replicas for replicas in ([1, 2, 3], [2, 3, 1], [3, 1, 2])}
+    loads = []
+    for topic, assigned in topics.items():
+        create_topics(cluster, topic, assignment=[assigned])
+        cluster.until_in_sync(topic)
+        workloads = [Workload(f"{topic}-acks-{acks}", "librdkafka", window=500, pause_ms=10, acks=acks) for acks in ("all", "1")]
+        loads.append(ends(BulkLoad(cluster, topic, workloads)))
+
+    def until_all_progress() -> None:
+        for load in loads:
+            load.until_all_progress()
+
+    def leaders() -> list[int]:
+        return [cluster.number(cluster.until_led(topic)) for topic in topics]
+
+    until_all_progress()
+    for program in (places.OTTLA, released):
+        for node in cluster.nodes:
+            assert node.stop()[0] == 0
+            until_all_progress()
+            node.program = program
+            node.start()
+            cluster.until_in_sync(*topics)
+            cli(cluster, "cluster elect --yes")
+            until("the preferred replicas lead", lambda: leaders() == [1, 2, 3])
+            until_all_progress()
+
+    outcomes = {name: outcome for load in loads for name, outcome in load.finish().items()}
+    print(f"\n{table(outcomes)}")
+    assert all(it.acknowledged and not it.missing and not it.failed for it in outcomes.values()), table(outcomes)
+    for node in cluster.nodes:
+        assert node.stop()[0] == 0
+    for topic in topics:
+        assert len({(node.data / f"{topic}-0" / f"{0:020}.log").read_bytes() for node in cluster.nodes}) == 1, f"the replicas of {topic} differ"
+
+
 def test_balancing_waits_for_the_upgrade_and_the_commands_work_meanwhile(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    if version_of(released) >= (0, 5):
+        pytest.skip("releases from 0.5.0 on have the balancer, so it waits for no upgrade")
     cluster = ends(Cluster("mixed-balance"))
     for node in cluster.nodes:
         node.program = released
