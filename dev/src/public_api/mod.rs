@@ -18,7 +18,7 @@ use crate::process::{Fallible, cargo, extract_commit, passes, quietly, root, tar
 use crate::tally::Outcome;
 
 /// The commit of the last release. Programs that compile against it must keep compiling.
-const BASELINE: &str = "f2cab90d";
+const BASELINE: &str = "5bbf3cfe";
 /// The paths that are added to the API on purpose since [`BASELINE`]. A path includes its members.
 const ADDED: &[&str] = &["ottla::testing::Cluster::kill_node", "ottla::testing::Cluster::leader"];
 

@@ -11,7 +11,7 @@ use super::{Args, alternate, chosen};
 use crate::process::{cargo, extract_commit, passes, target};
 
 /// The commit of the last release.
-const RELEASE: &str = "f2cab90d";
+const RELEASE: &str = "5bbf3cfe";
 /// Fewer runs show no spread.
 const RUNS_MIN: usize = 3;
 /// A smaller difference is not marked, however steady the runs are.
