@@ -663,7 +663,7 @@ impl Connection {
             }
             let (Poll::Ready(response), request) = (polled, first.request) else { break };
             if let Some(delivery) = first.delivery {
-                self.produce_window.end(delivery, &self.broker);
+                self.produce_window.end(delivery, request.bytes as u64, &self.broker);
             }
             self.waiting.pop_front();
             has_any = true;

@@ -19,13 +19,19 @@ use crate::types::Threshold;
 const QUEUE_DELAY: Duration = Duration::from_millis(200);
 /// Below this, requests are not timed.
 const BYTES_MIN: u64 = 64 << 10;
+/// The clients' usual limit of a request.
+const FAIR_SHARE_MAX: u64 = 1 << 20;
 const BYTES_INITIAL: u64 = 4 * BYTES_MIN;
 /// Each request may name thousands of partitions, which its response lists.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// Allocated for the first request that is timed.
 #[derive(Default)]
-pub(super) struct ProduceWindow(Option<Box<DelayWindow>>);
+pub(super) struct ProduceWindow {
+    /// Allocated for the first request that is timed.
+    limit: Option<Box<DelayWindow>>,
+    /// A connection with large requests always has one waiting, and delays the others by it. They may have nearly as much, or they would starve.
+    fair_share: u64,
+}
 
 fn new_window() -> DelayWindow {
     let min = Threshold::ProduceWindowBytes.or(BYTES_MIN);
@@ -36,12 +42,12 @@ impl ProduceWindow {
     /// True if another produce may begin while those with `waiting_bytes` wait.
     pub(super) fn admits(&self, waiting_bytes: u64, connection: &ConnectionInfo) -> bool {
         // Forwarded produces wait for another cluster, at a distance that is not known.
-        let limit = match &self.0 {
+        let limit = match &self.limit {
             _ if connection.forwards_produces.load(Ordering::Relaxed) => BYTES_MAX,
             Some(window) => window.bytes(),
             None => new_window().bytes(),
         };
-        waiting_bytes < limit
+        waiting_bytes < limit.max(self.fair_share)
     }
 
     /// Starts to time a produce, if the `waiting_bytes` that include it are enough to matter.
@@ -50,12 +56,16 @@ impl ProduceWindow {
         is_timed.then(|| Delivery { sent_at: Instant::now(), in_flight: waiting_bytes })
     }
 
-    pub(super) fn end(&mut self, delivery: Delivery, broker: &Broker) {
+    /// Ends the timing of a produce of `bytes`.
+    pub(super) fn end(&mut self, delivery: Delivery, bytes: u64, broker: &Broker) {
         let (now, links) = (Instant::now(), broker.replicas.follower_links());
-        let budget = match links.has_had_backlog_since(delivery.sent_at) {
-            true => QUEUE_DELAY + 2 * links.longest_round_trip(now),
-            false => QUEUE_DELAY + (now - delivery.sent_at),
+        let budget = if links.has_had_backlog_since(delivery.sent_at) {
+            // The missing quarter keeps the connections with those large requests at one each.
+            self.fair_share = links.record_delayed_produce(bytes.min(FAIR_SHARE_MAX), now) / 4 * 3;
+            QUEUE_DELAY + 2 * links.longest_round_trip(now)
+        } else {
+            QUEUE_DELAY + (now - delivery.sent_at)
         };
-        self.0.get_or_insert_with(|| Box::new(new_window())).on_delivery(delivery, budget, now);
+        self.limit.get_or_insert_with(|| Box::new(new_window())).on_delivery(delivery, budget, now);
     }
 }

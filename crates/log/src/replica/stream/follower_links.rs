@@ -12,11 +12,13 @@ use crate::types::NodeId;
 const EXPIRY: Duration = Duration::from_secs(60);
 /// Bounds the table, whose keys come from requests.
 const FOLLOWERS_MAX: usize = 4096;
+const LARGEST_PRODUCE_EXPIRY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct FollowerLinks {
     round_trips: Mutex<BTreeMap<NodeId, (Duration, Instant)>>,
     last_backlog: Mutex<Option<Instant>>,
+    largest_produce: Mutex<Option<(u64, Instant)>>,
 }
 
 impl FollowerLinks {
@@ -38,6 +40,13 @@ impl FollowerLinks {
     /// Records that a stream of ISR members has had more records waiting than it could send, for longer than a burst lasts.
     pub fn record_backlog(&self, now: Instant) {
         *self.last_backlog.lock() = Some(now);
+    }
+
+    /// Records a produce of `bytes` that has waited in a backlog, and returns the size of the largest recent one.
+    pub fn record_delayed_produce(&self, bytes: u64, now: Instant) -> u64 {
+        let mut largest = self.largest_produce.lock();
+        largest.take_if(|(known, at)| bytes >= *known || now >= *at + LARGEST_PRODUCE_EXPIRY);
+        largest.get_or_insert((bytes, now)).0
     }
 
     pub fn has_had_backlog_since(&self, since: Instant) -> bool {

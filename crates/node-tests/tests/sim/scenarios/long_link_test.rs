@@ -68,9 +68,9 @@ struct BulkLoad {
 }
 
 impl BulkLoad {
-    async fn run(&self, cluster: &Scenario) {
+    async fn run(&self, cluster: &Scenario, record_bytes: u64) {
         let mut batch = BatchBuilder::new(0);
-        batch.append(0, None, Some(&[7; RECORD_BYTES as usize]));
+        batch.append(0, None, Some(&vec![7; record_bytes as usize]));
         let data = PartitionProduceData::default().with_records(Some(batch.finish().into()));
         let topic = TopicProduceData::default().with_name(name("t")).with_partition_data(vec![data]);
         let request =
@@ -105,13 +105,22 @@ impl BulkLoad {
 
 /// Runs `count` bulk producers during `script`, whose sockets hold all that they have in flight.
 async fn under_load(cluster: &Scenario, count: usize, script: impl AsyncFnOnce(&BulkLoad)) -> BulkLoad {
+    under_load_of(cluster, count, RECORD_BYTES, script).await
+}
+
+async fn under_load_of(
+    cluster: &Scenario,
+    count: usize,
+    record_bytes: u64,
+    script: impl AsyncFnOnce(&BulkLoad),
+) -> BulkLoad {
     BROKERS.iter().for_each(|node| cluster.clients.set_link(&cluster.hosts[node].net, 0, 1 << 30));
     let load = BulkLoad::default();
     let script = async {
         script(&load).await;
         load.stops.set(true);
     };
-    tokio::join!(script, join_all((0..count).map(|_| load.run(cluster))));
+    tokio::join!(script, join_all((0..count).map(|_| load.run(cluster, record_bytes))));
     load
 }
 
@@ -217,6 +226,23 @@ fn a_leader_that_counts_records_in_flight_is_found() {
     assert_eq!(acknowledged_early(), 0);
     WriteBug::CountsSentRecords.plant();
     assert!(acknowledged_early() > 0);
+}
+
+#[test]
+fn a_producer_of_small_requests_gets_its_share_beside_large_ones() {
+    with_sites(RATE, async |cluster| {
+        let small = async |load: &BulkLoad| {
+            sleep(ms(8000)).await;
+            let acknowledged = load.acknowledged.get();
+            sleep(ms(8000)).await;
+            let rate = (load.acknowledged.get() - acknowledged) * 20_000 / 8;
+            assert!(rate > RATE / 8, "one of four producers gets {rate} bytes/s");
+        };
+        under_load_of(cluster, 3, 1_000_000, async |_| {
+            drop(Box::pin(under_load_of(cluster, 1, 20_000, small)).await)
+        })
+        .await;
+    });
 }
 
 #[test]
