@@ -20,6 +20,9 @@ const WINDOW_BYTES_INITIAL: u64 = 512 << 10;
 /// A response has this part of the window, so that new records do not wait long behind it and the follower appends while the next arrives.
 const RESPONSES_PER_WINDOW: u64 = 16;
 const RESPONSE_BYTES_MIN: u64 = 32 << 10;
+/// After a batch that exceeds that part, responses of ISR members may be as large for this long. Partitions take turns by response, so
+/// those with small batches would otherwise starve.
+const LARGE_BATCH_EXPIRY: Duration = Duration::from_secs(1);
 const RESPONSES_IN_FLIGHT_MAX: usize = 512;
 /// The delay of a response up to this size is the round trip, if nothing else is in flight.
 const PROBE_BYTES_MAX: u64 = 16 << 10;
@@ -67,6 +70,8 @@ pub struct SendWindow {
     paced_until: Option<Instant>,
     /// False after a large response. Idle and lightly loaded connections need no probes, because their own responses serve as such.
     was_last_small: bool,
+    /// The size of the last response that exceeded its limit, and when it was sent.
+    large_batch: Option<(u64, Instant)>,
 }
 
 impl Default for SendWindow {
@@ -79,6 +84,7 @@ impl Default for SendWindow {
             period_began: None,
             paced_until: None,
             was_last_small: false,
+            large_batch: None,
         }
     }
 }
@@ -131,12 +137,21 @@ impl SendWindow {
                 return Permit::After(until - burst);
             }
         }
-        let part = if request.is_last { window } else { window / RESPONSES_PER_WINDOW };
+        let large_batch = if request.is_catching_up { 0 } else { self.large_batch_bytes(now).min(window) };
+        let part = if request.is_last { window } else { large_batch.max(window / RESPONSES_PER_WINDOW) };
         Permit::Streamed(part.max(Threshold::StreamWindowBytes.or(4 * RESPONSE_BYTES_MIN) / 4) as u32)
+    }
+
+    fn large_batch_bytes(&self, now: Instant) -> u64 {
+        self.large_batch.filter(|(_, at)| now < *at + LARGE_BATCH_EXPIRY).map_or(0, |(bytes, _)| bytes)
     }
 
     /// Records a response with `bytes` of records. It `is_full` if more records were waiting.
     pub fn on_sent(&mut self, bytes: u64, is_full: bool, now: Instant) {
+        let part = (self.limit.bytes() / RESPONSES_PER_WINDOW).max(RESPONSE_BYTES_MIN);
+        if bytes > part.max(self.large_batch_bytes(now)) {
+            self.large_batch = Some((bytes, now));
+        }
         self.was_last_small = bytes <= PROBE_BYTES_MAX;
         self.bytes_in_flight += bytes;
         let (delivery, is_probe) = (

@@ -123,3 +123,16 @@ fn a_stream_with_a_backlog_follows_a_route_that_becomes_longer() {
         assert!(outcome.share_of_link > 0.9, "from {before_ms} to {after_ms} ms: {outcome:?}");
     }
 }
+
+#[test]
+fn other_partitions_may_send_as_much_as_a_large_batch_for_a_while() {
+    let Link { mut window, request, mut now, .. } = Link::new(Duration::ZERO, 1, 1, false);
+    for bytes in [0, 400_000] {
+        window.on_sent(bytes, false, now);
+        now += 64 * MS;
+        window.on_request(&request, now);
+    }
+    assert_eq!(window.permit(&request, now), Permit::Streamed(400_000));
+    let later = window.permit(&request, now + LARGE_BATCH_EXPIRY);
+    assert!(matches!(later, Permit::Streamed(..100_000)), "{later:?}");
+}

@@ -239,7 +239,7 @@ fn a_producer_of_small_requests_gets_its_share_beside_large_ones() {
             assert!(rate > RATE / 8, "one of four producers gets {rate} bytes/s");
         };
         under_load_of(cluster, 3, 1_000_000, async |_| {
-            drop(Box::pin(under_load_of(cluster, 1, 20_000, small)).await)
+            Box::pin(under_load_of(cluster, 1, 20_000, small)).await;
         })
         .await;
     });
