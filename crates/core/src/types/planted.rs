@@ -122,9 +122,7 @@ pub enum WriteBug {
     ReplaysAfterLostFrame,
     /// A leader counts the records that it has sent to a follower as replicated.
     CountsSentRecords,
-    /// A follower takes a streamed response that does not continue its log.
-    TakesResponseAfterGap,
-    /// A leader keeps a response in its window if the request that confirms it is superseded.
+    /// A leader keeps a response in its window if its confirmation is late.
     LeaksWindow,
     /// A leader sends whatever it has, however much is in flight.
     IgnoresWindow,
