@@ -103,7 +103,7 @@ pub(super) fn respond(
     fetch_response::encode(cx, ErrorCode::None, id, topics, &Trailer { endpoints, stream })
 }
 
-/// Who leads a partition that this broker has no replica of, as the metadata have it, so that the client goes on there at once (KIP-951).
+/// The leader of a partition that this broker has no replica of, so that the client needs no Metadata request to find it (KIP-951).
 fn leader_elsewhere(cx: &RequestContext, key: &FetchKey, error: ErrorCode) -> Option<(NodeId, LeaderEpoch)> {
     if error != ErrorCode::NotLeaderOrFollower {
         return None;
@@ -137,7 +137,7 @@ fn told(read: &PartitionRead) -> Told {
     }
 }
 
-/// Where the leaders can be reached that the answer names (KIP-951).
+/// The endpoints of the leaders that the response names (KIP-951).
 fn node_endpoints(cx: &RequestContext, topics: &[TopicAnswer<'_>]) -> Vec<NodeEndpoint> {
     let leaders = topics.iter().flat_map(|t| &t.partitions).filter_map(|(_, read)| read.current_leader);
     let mut ids: Vec<_> = leaders.map(|(id, _epoch)| id).collect();

@@ -57,7 +57,7 @@ pub(super) fn serve(mut cx: RequestContext, wait: FetchWait, reply: Reply, mut p
         }
         cx.connection.fetch_waiter.found(reads.bytes);
     }
-    // It would take room in every fetch that waits.
+    // The box keeps the reads out of the future of every waiting fetch.
     let deferred = is_deferred.then(|| Box::new(reads));
     let is_follower = pass.follower.is_some();
     let wait = match is_idle {
@@ -139,16 +139,16 @@ fn aligned_wait(now: Ms, wait_ms: i32) -> Duration {
     Duration::from_millis((period - now.rem_euclid(period)).unsigned_abs())
 }
 
-/// Lets whoever is ready to append do so before a follower is answered: an answer costs both brokers as much with one batch as with many.
-/// In the first turn those run who are ready, and it is seen which requests have arrived; in the second these run.
+/// Lets pending produces append before a follower gets its response, which costs both brokers as much with one batch as with many.
+/// The first yield runs the ready tasks and polls the sockets. The second runs the requests that have arrived.
 async fn let_others_append() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
     }
 }
 
-/// A fetch that waits. Given up before its time, it leaves nothing at the partitions: many clients may go away from
-/// partitions where nothing ever happens.
+/// A waiting fetch. If it is dropped early, it unregisters from its partitions: an idle partition would otherwise keep the waiters of
+/// all clients that have disconnected.
 struct Parked {
     cx: RequestContext,
     pass: FetchPlan,

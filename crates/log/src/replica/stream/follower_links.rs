@@ -1,4 +1,4 @@
-//! What the streams of this broker have measured: the round trip to each follower, and whether the ISR is behind.
+//! What the streams of this broker have measured: the round trip to each follower, whether the ISR is behind, and the largest produce that waits for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

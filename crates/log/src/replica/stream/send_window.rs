@@ -26,7 +26,7 @@ const LARGE_BATCH_EXPIRY: Duration = Duration::from_secs(1);
 const RESPONSES_IN_FLIGHT_MAX: usize = 512;
 /// The delay of a response up to this size is the round trip, if nothing else is in flight.
 const PROBE_BYTES_MAX: u64 = 16 << 10;
-/// The round trip is the lowest delay of the current and the previous period, so it follows a route that has become longer.
+/// The round trip is the lowest delay of the current and the previous period. A period ends only when nothing is in flight.
 const PERIOD: Duration = Duration::from_secs(5);
 /// If a smaller window does not lower the delay, the route may have become longer. The window then drains for a probe, at most this often.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
