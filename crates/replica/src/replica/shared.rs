@@ -15,6 +15,7 @@ use super::diagnosis::known::ConditionState;
 use super::election::deferred_elections::TailRecoveries;
 use super::election::handover_fetches::HandoverFetches;
 use super::election::successions::Successions;
+use super::following::leader_contacts::LeaderContacts;
 use super::integrity::admission_queue::Admissions;
 use super::journal_syncer::{JournalSyncer, PartitionTable};
 use super::lanes::Lanes;
@@ -124,6 +125,7 @@ pub(super) struct Shared {
     pub(super) undecided_deadline: Arc<UndecidedDeadline>,
     pub(super) sync_latencies: SyncLatencies,
     pub(super) follower_links: FollowerLinks,
+    pub(super) leader_contacts: LeaderContacts,
     pub(super) conditions: ConditionState,
     pub(super) stats: ReplicaStats,
     pub(super) admissions: Admissions,
@@ -162,6 +164,7 @@ impl Shared {
             undecided_deadline: Arc::default(),
             sync_latencies: SyncLatencies::new(node_id),
             follower_links: FollowerLinks::default(),
+            leader_contacts: LeaderContacts::default(),
             conditions: ConditionState::default(),
             tail_recoveries: TailRecoveries::default(),
             stats: ReplicaStats::new(dirs),

@@ -329,6 +329,8 @@ impl Fetcher {
         self.silent_since = None;
         let mut cuts = Vec::new();
         let now = self.fetchers.shared.now();
+        let due = now + Ms::from(self.fetchers.settings.wait_ms_max);
+        self.fetchers.shared.leader_contacts.on_response(self.leader, due);
         for (index, fetched) in response.partitions.into_iter().enumerate() {
             match self.took(&fetched, positions.as_ref().map(|all| all[index]), now) {
                 Some((key, todo @ (Todo::Truncate(_) | Todo::StartOver(_)))) => cuts.push((key, todo)),

@@ -6,6 +6,7 @@
 //! - `leader_endpoint` is the interface to a leader. `remote_leader` implements it over the network, with `leader_messages`.
 //! - `leader_stream` tracks the requests and responses in flight, and `fetch_session_state` and `pending_reports` what the leader has yet
 //!   to learn. `side_requests` reaches a leader that does not stream while its fetch waits.
+//! - `leader_contacts` records which leaders respond.
 
 pub(super) mod assignment;
 mod control;
@@ -14,6 +15,7 @@ mod fetch_session_state;
 mod fetcher;
 pub(super) mod followed;
 pub mod follower;
+pub(super) mod leader_contacts;
 pub(super) mod leader_endpoint;
 pub mod leader_messages;
 mod leader_stream;

@@ -1,4 +1,5 @@
-//! Fails the waiting produces of a leader that neither the controller nor its ISR confirms.
+//! Fails the waiting produces of a leader that neither the controller nor its ISR confirms, and ends the waiting fetches of a
+//! follower that is cut off.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub(in crate::replica) async fn fail_produces_when_cut_off(replicas: Arc<Replica
         }
         let mut failed = 0;
         for topic in replicas.topics() {
+            topic.iter().for_each(|partition| partition.wake_consumers_if_stale());
             for partition in topic.iter().filter(|partition| Partition::is_cut_off(partition)) {
                 let key = (partition.topic_id(), partition.index());
                 if before.contains(&key) {

@@ -233,6 +233,12 @@ impl Lease {
         Duration::from_nanos(self.ends.load(Ordering::Acquire)).saturating_sub(self.now())
     }
 
+    /// True if the controller lease expired at least `time` ago, and the other brokers do not report a controller outage.
+    pub(in crate::replica) fn is_cut_off_for(&self, time: Duration) -> bool {
+        let ends = Duration::from_nanos(self.ends.load(Ordering::Acquire));
+        self.now().saturating_sub(ends) >= time && !self.is_outage_likely()
+    }
+
     pub(super) fn set_requests_blocked(&self, are_blocked: bool) {
         self.are_requests_blocked.store(are_blocked, Ordering::Release);
     }

@@ -69,11 +69,15 @@ impl Partition {
             state.read_count += 1;
         }
         // Followers are answered without a lease: what they have makes nothing readable that could be lost.
-        if read.follower.is_none()
-            && matches!(state.role, Role::Leader(_))
-            && let Err(no_lease) = self.check_lease(&state)
-        {
-            return (PartitionRead::failed(no_lease), None);
+        if read.follower.is_none() {
+            let rejection = match state.role {
+                Role::Leader(_) => self.check_lease(&state).err().map(PartitionRead::failed),
+                Role::NotLeader { leader, .. } => self.send_back_to(leader, &mut state, read),
+                Role::Offline | Role::Gone(_) => None,
+            };
+            if let Some(rejection) = rejection {
+                return (rejection, None);
+            }
         }
         if let Some(node) = read.rack.and_then(|rack| self.preferred_replica(&state, rack, read.offset))
             && state.check_leader_epoch(read.current_leader_epoch).is_ok()
@@ -237,8 +241,8 @@ impl State {
         leader.followers().iter().any(|follower| in_rack(follower.node))
     }
 
-    /// What a leader answers that sends a consumer to another replica: no records, and where its log is.
-    fn only_says(&mut self, preferred: NodeId) -> Result<PartitionRead, ErrorCode> {
+    /// The response that sends a consumer to another replica: no records, and where its log is.
+    pub(super) fn only_says(&mut self, preferred: NodeId) -> Result<PartitionRead, ErrorCode> {
         Ok(PartitionRead { preferred_replica: Some(preferred), ..self.without_records()? })
     }
 
@@ -303,7 +307,7 @@ impl State {
     }
 
     /// Fails unless this replica serves the reader. Returns the current leader epoch.
-    fn check_reader(&self, read: &Read<'_>) -> Result<LeaderEpoch, ErrorCode> {
+    pub(super) fn check_reader(&self, read: &Read<'_>) -> Result<LeaderEpoch, ErrorCode> {
         let leader_epoch = match self.role {
             // A replica without a role may still be restoring its tail. OFFSET_OUT_OF_RANGE would reset the consumer.
             Role::NotLeader { epoch, .. }
