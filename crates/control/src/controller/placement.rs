@@ -4,6 +4,8 @@
 //! leaders and replicas spread over racks and brokers evenly. The first replica is never a fenced broker; fenced ones
 //! come last in their rack. After as many partitions as there are unfenced brokers the order is shuffled, lest the same
 //! assignments repeat.
+//!
+//! With a [`LeaderRack`], every partition begins at that rack, and only the other racks take turns.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,13 @@ pub struct UsableBroker {
     pub rack: Option<String>,
     /// True if it may not lead now.
     pub fenced: bool,
+}
+
+/// The rack that should lead the new partitions. It has no effect unless it has an unfenced broker.
+pub(super) struct LeaderRack<'a> {
+    pub(super) name: &'a str,
+    /// How many of the topic's existing partitions prefer each broker as their leader.
+    pub(super) existing: BTreeMap<NodeId, usize>,
 }
 
 /// Brokers that are dealt out in turn; each round begins one further.
@@ -83,6 +92,17 @@ pub fn place(
     replication_factor: i16,
     rng: &mut Rng,
 ) -> Result<Vec<Vec<NodeId>>, String> {
+    place_with(brokers, partitions, replication_factor, None, rng)
+}
+
+/// [`place`] with the preferred leaders in `leader_rack`.
+pub(super) fn place_with(
+    brokers: impl IntoIterator<Item = UsableBroker>,
+    partitions: usize,
+    replication_factor: i16,
+    leader_rack: Option<LeaderRack<'_>>,
+    rng: &mut Rng,
+) -> Result<Vec<Vec<NodeId>>, String> {
     let mut by_rack: BTreeMap<Option<String>, Rack> = BTreeMap::new();
     let mut total = 0usize;
     // How many of the partitions each unfenced broker leads.
@@ -114,10 +134,20 @@ pub fn place(
              registered or some brokers have all their log directories cordoned."
         ));
     }
+    let leading = leader_rack.and_then(|wanted| {
+        let can_lead = |(name, rack): (&Option<String>, &Rack)| {
+            name.as_deref() == Some(wanted.name) && !rack.unfenced.brokers.is_empty()
+        };
+        Some((by_rack.iter().position(can_lead)?, wanted.existing))
+    });
     let mut racks: Vec<Rack> = by_rack.into_values().collect();
     for rack in &mut racks {
         rack.unfenced.start(rng);
         rack.fenced.start(rng);
+    }
+    if let Some((at, existing)) = leading {
+        racks.swap(0, at);
+        return Ok(place_led_from_first(&mut racks, &existing, partitions, replicas, rng));
     }
     let first = rng.below(racks.len() as u64) as usize;
     let mut placed = Vec::with_capacity(partitions);
@@ -136,6 +166,33 @@ pub fn place(
         placed.push(chosen);
     }
     Ok(placed)
+}
+
+/// The unfenced brokers of the first rack lead in turn, beginning with those that lead the fewest `existing` partitions.
+fn place_led_from_first(
+    racks: &mut [Rack],
+    existing: &BTreeMap<NodeId, usize>,
+    partitions: usize,
+    replicas: usize,
+    rng: &mut Rng,
+) -> Vec<Vec<NodeId>> {
+    racks[0].unfenced.offset = 0;
+    shuffle(&mut racks[1..], rng);
+    let place_next = |round: usize| {
+        let leaders = &mut racks[0].unfenced.brokers;
+        if round.is_multiple_of(leaders.len()) {
+            shuffle(leaders, rng);
+            leaders.sort_by_key(|id| existing.get(id));
+        }
+        if racks.len() > 1 {
+            racks[1..].rotate_left(1);
+        }
+        let mut chosen = place_one(racks, 0, round, replicas);
+        // An election takes the first ISR member in this order, so the leadership stays in the rack when one broker fails.
+        chosen.sort_by_key(|id| !racks[0].unfenced.brokers.contains(id));
+        chosen
+    };
+    (0..partitions).map(place_next).collect()
 }
 
 /// Puts the replica first whose broker leads least so far. In Kafka the same broker of a rack leads each time where there are as many

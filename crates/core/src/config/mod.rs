@@ -19,6 +19,7 @@ pub mod group;
 pub mod http;
 pub mod internal_topics;
 pub mod layers;
+pub mod leader_rack;
 #[doc(hidden)]
 pub mod memory;
 pub mod mistakes;

@@ -19,7 +19,7 @@ properties! {
     "acks.all.durability", String, Is("fsync"), OneOf(&["fsync", "replicated"]), ClusterWide;
     /// Whether balancing may move the topic's replicas and leaders. A drain moves them in any case.
     "balance.enable", Boolean, Is("true"), Any, ClusterWide;
-    /// The `broker.rack` to which balancing moves the topic's leaders.
+    /// The `broker.rack` that leads the topic's new partitions, and to which balancing moves its leaders. Empty for no preference.
     "balance.leader.rack", String, Is(""), Any, ClusterWide;
     /// How old records are removed: `delete` by age and size, `compact` by key, both, or neither.
     "cleanup.policy", List, Is("delete"), Members(&["compact", "delete"]), ClusterWide;
@@ -122,6 +122,7 @@ properties! {
 /// Broker keys that stand behind a topic key, the strongest first. The first one has the topic key's unit.
 pub(crate) const BROKER_SYNONYMS: &[(&str, &[&str])] = &[
     ("acks.all.durability", &["acks.all.durability"]),
+    ("balance.leader.rack", &["cluster.balance.leader.rack"]),
     ("cleanup.policy", &["log.cleanup.policy"]),
     ("compression.gzip.level", &["compression.gzip.level"]),
     ("compression.lz4.level", &["compression.lz4.level"]),

@@ -22,18 +22,21 @@ pub mod reassign;
 pub mod restore;
 pub mod topics;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use uuid::Uuid;
 
-use crate::config::Layers;
+use crate::config::{Layers, Props, leader_rack};
 use crate::metadata::topics::directory;
 use crate::metadata::versions::CONTROLLER_REGISTRATION;
-use crate::metadata::{Broker, FeatureRange, MetadataImage};
+use crate::metadata::{Broker, FeatureRange, MetadataImage, Partition};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{ErrorCode, Ms, NodeId, Offset, Rng};
 
 use super::command::{ApiError, Command, Reply};
 use super::liveness::Liveness;
-use super::placement::UsableBroker;
+use super::placement::{LeaderRack, UsableBroker, place_with};
 
 /// Most records that one command may ask for, as in Kafka.
 pub const RECORDS_PER_COMMAND_MAX: usize = 10_000;
@@ -182,6 +185,24 @@ impl Facts<'_> {
         })
     }
 
+    /// The replicas of new partitions of a topic with the settings `own`, beside its `existing` partitions.
+    fn place<'p>(
+        &self,
+        own: &Props,
+        existing: impl Iterator<Item = &'p Arc<Partition>>,
+        partitions: usize,
+        replication_factor: i16,
+        rng: &mut Rng,
+    ) -> Result<Vec<Vec<NodeId>>, String> {
+        let (layers, own) = (self.layers(), own.get(leader_rack::TOPIC_KEY).map(String::as_str));
+        let rack = leader_rack::of_topic(own, leader_rack::of_cluster(&layers)).map(|name| {
+            let mut rack = LeaderRack { name, existing: BTreeMap::new() };
+            existing.for_each(|it| *rack.existing.entry(it.preferred_leader()).or_default() += 1);
+            rack
+        });
+        place_with(self.usable_brokers(), partitions, replication_factor, rack, rng)
+    }
+
     /// This controller's configuration under what was set dynamically.
     fn layers(&self) -> Layers {
         self.image.configs().over(&self.rules.layers, self.rules.node_id)
@@ -218,6 +239,8 @@ impl Facts<'_> {
     }
 }
 
+#[cfg(test)]
+mod leader_rack_test;
 #[cfg(test)]
 mod test_cluster;
 #[cfg(test)]

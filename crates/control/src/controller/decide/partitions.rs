@@ -1,14 +1,13 @@
 //! Partitions: added to topics, and their in-sync replicas changed by leaders.
 
 use crate::metadata::topics::LEAVES_INTACT;
-use crate::metadata::{NO_LEADER, Partition};
+use crate::metadata::{ConfigResource, NO_LEADER, Partition};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::schema::mirror::TopicState;
 use crate::schema::restore::being_restored;
 use crate::types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, IsrChange, NewPartitions, PartitionState, Reply};
-use super::super::placement;
 use super::change::Electorate;
 use super::reassign::without;
 use super::topics::{active, check_manual, new_partition};
@@ -93,8 +92,12 @@ pub(super) fn create_for(
             }
             assignments.clone()
         }
-        None => placement::place(facts.usable_brokers(), additional, replication_factor as i16, rng)
-            .map_err(|why| ApiError::new(ErrorCode::InvalidReplicationFactor, why))?,
+        None => {
+            let settings = facts.image.configs().props(&ConfigResource::topic(topic.name.clone()));
+            facts
+                .place(&settings, topic.partitions.iter(), additional, replication_factor as i16, rng)
+                .map_err(|why| ApiError::new(ErrorCode::InvalidReplicationFactor, why))?
+        }
     };
     let mut records = Vec::with_capacity(additional);
     for (index, replicas) in (have..).zip(assignments) {

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use crate::config::ConfigError;
+use crate::config::{ConfigError, Props};
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{ConfigResource, Partition, ResourceType};
 use crate::schema::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
 use crate::types::{CLUSTER_METADATA, CollectBTree, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply};
-use super::super::placement;
 use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_count, configs, internal_topics};
 
 /// Longest name of a topic, so that its directories and files have names that a file system takes.
@@ -117,7 +116,7 @@ pub(super) fn create_one(
     let resource = ConfigResource::new(ResourceType::Topic, topic.name.as_str());
     configs::validate(facts, &resource, &values)?;
 
-    let assignments = assignments(facts, topic, rng)?;
+    let assignments = assignments(facts, topic, &values, rng)?;
     let id = rng.kafka_uuid();
     let mut records = Vec::with_capacity(1 + values.len() + assignments.len());
     records.push(TopicRecord { name: topic.name.clone(), topic_id: id }.into());
@@ -165,7 +164,12 @@ pub(super) fn new_partition(
 type Assignment = (Vec<NodeId>, Vec<NodeId>);
 
 /// Replicas and in-sync replicas of each partition; the latter are never empty.
-fn assignments(facts: &Facts<'_>, topic: &NewTopic, rng: &mut Rng) -> Result<Vec<Assignment>, ApiError> {
+fn assignments(
+    facts: &Facts<'_>,
+    topic: &NewTopic,
+    settings: &Props,
+    rng: &mut Rng,
+) -> Result<Vec<Assignment>, ApiError> {
     if !topic.assignments.is_empty() {
         return manual_assignments(facts, topic);
     }
@@ -191,7 +195,8 @@ fn assignments(facts: &Facts<'_>, topic: &NewTopic, rng: &mut Rng) -> Result<Vec
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {why}");
         ApiError::new(ErrorCode::InvalidReplicationFactor, message)
     };
-    let placed = placement::place(facts.usable_brokers(), partitions as usize, replication_factor, rng)
+    let placed = facts
+        .place(settings, std::iter::empty(), partitions as usize, replication_factor, rng)
         .map_err(|why| unable(&why))?;
     placed
         .into_iter()

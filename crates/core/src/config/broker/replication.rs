@@ -14,10 +14,13 @@ properties! {
     "cluster.balance.disk.max.percent", Int, Is("80"), Between(10, 100), ClusterWide;
     /// How often the balancer measures and plans while nothing moves. Its other waits last ten intervals.
     "cluster.balance.interval.ms", Int, Is("30000"), AtLeast(100), ClusterWide;
+    /// The `broker.rack` that leads the topics without a `balance.leader.rack`, including the internal ones. Empty for no preference.
+    "cluster.balance.leader.rack", String, Is(""), Any, ClusterWide;
     /// `on` balances the cluster continuously, `advise` only reports what that would gain, and `off` does neither. Commands such as
     /// `ottla cluster drain` work in every mode.
     "cluster.balance.mode", String, Is("advise"), OneOf(&["off", "advise", "on"]), ClusterWide;
-    /// How long a broker may be offline before its replicas are replaced on other brokers, in any mode; -1 for never.
+    /// How long a broker may be offline before its replicas are replaced on other brokers, in any mode; -1 for never. A replica
+    /// stays if its partition would otherwise span fewer racks.
     "cluster.balance.replace.after.ms", Long, Is("-1"), AtLeast(-1), ClusterWide;
     /// How many finished DeleteRecords may pile up before they are cleared away.
     "delete.records.purgatory.purge.interval.requests", Int, Is("1"), Any, ReadOnly,
