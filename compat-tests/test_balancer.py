@@ -208,6 +208,44 @@ def test_the_replicas_of_a_dead_broker_are_replaced_only_after_the_opt_in(new_cl
     assert cli(node, "consume t --until-end").stdout == "a\nb\n"
 
 
+def test_two_sites_keep_a_replica_each_and_are_balanced_after_an_outage(ends):
+    settings = {**QUICK, "cluster.balance.leader.rack": "a", "cluster.balance.replace.after.ms": 1000}
+    cluster = ends(Cluster("balancer-sites", nodes=6, controllers=1, properties=settings))
+    for node, rack in zip(cluster.nodes, "aaaabb", strict=True):
+        node.properties["broker.rack"] = rack
+        node.write_config()
+    cluster.start()
+    node, remote = cluster.node(1), cluster.nodes[4:]
+
+    def until_remote_replicas(count):
+        def holds(it):
+            return len(it["replicas"]) == 4 and len({5, 6} & set(it["replicas"])) == count
+
+        until(f"each partition has {count} replicas in rack b", lambda: all(map(holds, partitions(node, "t"))))
+
+    def health():
+        return subprocess.run(command(node, "cluster health"), capture_output=True, text=True, timeout=90, check=False).stdout
+
+    create_topics(cluster, "t", partitions=4, replicas=4)
+    assert spread(node, "t")[1] == {1: 1, 2: 1, 3: 1, 4: 1}
+    for it in remote:
+        it.kill()
+    until_remote_replicas(1)
+    until("health names the replica that stays", lambda: "has the last replica of t-" in health())
+    assert "in rack b" in cli(node, "cluster balance --status").stdout
+    assert "no replica stays in rack b" in cli(node, "cluster decommission 5 6 --dry-run").stderr
+    assert "no replica stays in rack b" in cli(node, "cluster drain 5 6 --yes").stderr
+    until_remote_replicas(0)
+
+    cli(node, "configs set --topic t balance.leader.rack=c")
+    until("health warns", lambda: all(code in health() for code in ("RACKS_NOT_SPANNED", "LEADER_RACK_UNKNOWN")))
+    for it in remote:
+        it.start()
+    set_mode(node, "on")
+    until_remote_replicas(2)
+    assert "RACKS_NOT_SPANNED" not in health()
+
+
 def test_a_lost_partition_holds_up_only_the_end_of_a_decommission(new_cluster):
     cluster = new_cluster("balancer-lost", controllers=1, properties=QUICK)
     node = cluster.node(1)

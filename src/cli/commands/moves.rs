@@ -16,6 +16,7 @@ use super::partition_file::Assignments;
 use crate::admin::cluster::{self, ClusterNode, EndpointType};
 use crate::admin::elections::{self, ElectionType};
 use crate::admin::partition_states::{partition_states, replica_sizes};
+use crate::admin::rack_loss;
 use crate::admin::reassignment::{self, ClusterStorage, Move, PartitionErrors, PlanGoal};
 use crate::admin::throttles::Throttles;
 use crate::admin::{AdminClient, AdminError, KafkaError, log_dirs};
@@ -165,7 +166,14 @@ pub(super) async fn plan(
     let storage = storage(out, client, &nodes, goal.drained()).await;
     let moves = reassignment::plan(&nodes, &partition_states(client).await?, &storage, goal)?;
     let bytes = storage.bytes_to_copy(&moves);
+    warn_of_rack_loss(out, &nodes, &moves);
     Ok((moves, bytes))
+}
+
+pub(super) fn warn_of_rack_loss(out: &Output, nodes: &[ClusterNode], moves: &[Move]) {
+    let rack_of = |id| nodes.iter().find(|it| it.id == id)?.rack.as_deref();
+    let moves = moves.iter().map(|it| (&it.partition, &*it.from, &*it.to));
+    rack_loss::warning(moves, rack_of).inspect(|it| out.warn_once(it));
 }
 
 pub(super) async fn execute(

@@ -34,6 +34,7 @@ mod offsets_topic;
 pub mod partition_states;
 pub mod producer;
 pub mod quotas;
+pub mod rack_loss;
 pub mod reassignment;
 pub mod record;
 pub(crate) mod rejections;

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::planning::{Facts, Loads, Planner, Settings};
 use super::{Balancer, PendingQuery, commit_here};
+use crate::admin::rack_loss;
 use crate::env::clock::at_or_never;
 use crate::metadata::MetadataImage;
 use crate::schema::balance::{
@@ -161,9 +162,10 @@ impl<'a> Rounds<'a> {
         let (image, now, wall_clock) =
             (Arc::clone(&self.balancer.images.borrow()), self.now(), self.balancer.env.clock.now());
         let (began, id, metadata_offset) = (Instant::now(), node.id, image.offset());
+        let planned_with = settings.clone();
         let plan = move || {
             let loads = Loads::new(responses.into_iter().flatten());
-            let facts = Facts::new(&image, &loads, settings, &old_nodes, now);
+            let facts = Facts::new(&image, &loads, planned_with, &old_nodes, now);
             let (steps, status) = planner.round(&facts);
             let status = BalanceStatus { planner: id, measured_at: wall_clock, ..status };
             if let Some((query, response)) = query {
@@ -215,6 +217,7 @@ impl<'a> Rounds<'a> {
     async fn commit(&self, steps: RoundSteps) {
         let deadline = Instant::now() + Duration::from_millis(CONTROLLER_TIMEOUT_MS.unsigned_abs().into());
         let finished = steps.finished.clone();
+        self.warn_of_rack_loss(&steps);
         let offset = match self.submit(BalanceCommand::Round(steps), deadline).await {
             Ok(result) => result.metadata_offset,
             Err(why) if self.repeats.is_due("commit") => {
@@ -230,6 +233,18 @@ impl<'a> Rounds<'a> {
             if image.balance_goal(&goal.objective.key()).is_none() {
                 tracing::info!("Finished the goal to {}", goal.objective);
             }
+        }
+    }
+
+    /// The plan that the operator has confirmed does not show what a later outage or a full disk changes.
+    fn warn_of_rack_loss(&self, steps: &RoundSteps) {
+        let image = Arc::clone(&self.balancer.images.borrow());
+        let moves = steps.started.iter().filter_map(|(it, _)| {
+            let topic = image.topics().get_by_id(it.key().0)?;
+            Some((format!("{}-{}", topic.name, it.partition), &*it.from, &*it.to))
+        });
+        if let Some(warning) = rack_loss::warning(moves, |id| image.brokers().get(id)?.rack.as_deref()) {
+            tracing::warn!("{warning}");
         }
     }
 

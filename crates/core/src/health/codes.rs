@@ -169,6 +169,12 @@ codes! {
     RacksIncomplete = "RACKS_INCOMPLETE", Warning, "topics-at-risk",
         "Only some brokers have a rack, which stops balancing and can put all replicas in one rack",
         "Set broker.rack on every broker or on none, and restart those that change.";
+    RacksNotSpanned = "RACKS_NOT_SPANNED", Warning, "topics-at-risk",
+        "Partitions have their replicas in fewer racks than they could",
+        "Run `ottla cluster balance` once the brokers of the other racks are online.";
+    LeaderRackUnknown = "LEADER_RACK_UNKNOWN", Warning, "settings-ignored",
+        "Leaders should be in a rack that no broker has, so the setting has no effect",
+        "Compare the setting with the racks in `ottla cluster describe`, and correct or delete it.";
     SettingsDiffer = "SETTINGS_DIFFER", Warning, "settings-ignored",
         "Settings differ between nodes, so the cluster's behaviour depends on which node leads",
         "Compare their files and `ottla configs describe --broker ID`, and give every node the same value.";

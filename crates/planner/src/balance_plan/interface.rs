@@ -7,6 +7,8 @@ pub enum Placement {
     Cordoned,
     /// It must lose its replicas.
     Drained,
+    /// The broker is offline. It loses its replicas, except those without which a partition would span fewer racks.
+    Lost,
 }
 
 /// The space of a broker or of a log directory, in bytes. `used` includes files that are not replicas.
@@ -132,6 +134,8 @@ pub struct PlannedMove {
 pub enum Obstacle {
     TooFewBrokers,
     NoDiskSpace,
+    /// The replica on this [`Placement::Lost`] broker stays. The partition's other required changes are made.
+    LastInRack(usize),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -14,6 +14,8 @@ mod log_dirs;
 mod log_dirs_test;
 mod placement;
 #[cfg(test)]
+mod placement_test;
+#[cfg(test)]
 mod plan_test;
 #[cfg(test)]
 mod rounds_test;

@@ -21,9 +21,16 @@ impl Assignment<'_> {
             }
             self.select(index);
             let cause = if is_leaving { Cause::Drain } else { Cause::ReplicationFactor };
-            if let Err(obstacle) = self.place_partition(index, cause) {
-                self.restore(index);
-                unplaced.push((index, obstacle));
+            match self.place_partition(index, cause) {
+                Ok(None) => {}
+                Ok(Some(kept)) => {
+                    self.planned[index].is_free = false;
+                    unplaced.push((index, Obstacle::LastInRack(kept)));
+                }
+                Err(obstacle) => {
+                    self.restore(index);
+                    unplaced.push((index, obstacle));
+                }
             }
         }
         unplaced.sort_unstable_by_key(|(index, _)| *index);
@@ -31,7 +38,22 @@ impl Assignment<'_> {
     }
 
     fn is_drained(&self, broker: usize) -> bool {
-        self.brokers[broker].placement == Placement::Drained
+        matches!(self.brokers[broker].placement, Placement::Drained | Placement::Lost)
+    }
+
+    /// True if the replica at `position` is on a lost broker, and no other replica stays in its rack. A lower replication factor keeps no
+    /// offline replica.
+    fn holds_rack(&self, index: usize, position: usize) -> bool {
+        let (partition, replicas) = (&self.partitions[index], &self.planned[index].replicas);
+        let Some(&broker) = replicas.get(position) else { return false };
+        let stays_in_rack = |other: &usize| {
+            *other != broker
+                && self.brokers[*other].rack == self.brokers[broker].rack
+                && self.brokers[*other].placement != Placement::Drained
+        };
+        self.brokers[broker].placement == Placement::Lost
+            && partition.replication_factor >= partition.replicas.len()
+            && !replicas.iter().any(stays_in_rack)
     }
 
     /// A move to a lower replication factor ends only when all its replicas are in sync. One that lags on a broker that is not open, as
@@ -44,7 +66,8 @@ impl Assignment<'_> {
                 && self.brokers[broker].placement != Placement::Open)
     }
 
-    fn place_partition(&mut self, index: usize, cause: Cause) -> Result<(), Obstacle> {
+    /// Returns a lost broker whose replica has to stay.
+    fn place_partition(&mut self, index: usize, cause: Cause) -> Result<Option<usize>, Obstacle> {
         let factor = self.partitions[index].replication_factor;
         while self.planned[index].replicas.len() > factor
             && let Some(position) = self.surplus_replica(index)
@@ -55,16 +78,17 @@ impl Assignment<'_> {
             .replicas
             .iter()
             .filter(|it| self.brokers[**it].placement != Placement::Open && !self.must_leave(index, **it));
-        if kept.count() + self.open.len() < factor {
-            return Err(Obstacle::TooFewBrokers);
-        }
+        let has_brokers = kept.count() + self.open.len() >= factor;
+        let mut last_in_rack = None;
         for position in 0..factor {
             let replica = self.planned[index].replicas.get(position).copied();
             if replica.is_none_or(|it| self.must_leave(index, it)) {
-                let to = self.destination(index, position).ok_or(Obstacle::NoDiskSpace)?;
-                match replica {
-                    Some(_) => self.replace(index, cause, position, to),
-                    None => self.change(index, cause, |replicas| replicas.push(to)),
+                match (self.destination(index, position), replica) {
+                    (Some(to), Some(_)) => self.replace(index, cause, position, to),
+                    (Some(to), None) => self.change(index, cause, |replicas| replicas.push(to)),
+                    (None, _) if self.holds_rack(index, position) => last_in_rack = replica,
+                    (None, _) if has_brokers => return Err(Obstacle::NoDiskSpace),
+                    (None, _) => return Err(Obstacle::TooFewBrokers),
                 }
             }
         }
@@ -74,7 +98,7 @@ impl Assignment<'_> {
         {
             self.change(index, cause, |replicas| replicas[..=leader].rotate_right(1));
         }
-        Ok(())
+        Ok(last_in_rack)
     }
 
     /// The position of the replica that a partition with too many loses next.
@@ -95,18 +119,26 @@ impl Assignment<'_> {
     }
 
     /// The best broker for a required replica at `position`: by rack, then by disk space, and then by load. A full disk is the
-    /// last resort, and only for a small replica.
+    /// last resort, and only for a small replica. Of the racks without a replica, the leader rack comes first.
     fn destination(&self, index: usize, position: usize) -> Option<usize> {
         let offer = self.loads.offer(&self.partitions[index], Role::at(position), 0.0);
         let (space, bytes, limits) = (&self.space, self.partitions[index].bytes, self.limits);
+        let replicas = &self.planned[index].replicas;
+        let held_rack = self.holds_rack(index, position).then(|| self.brokers[replicas[position]].rack);
+        let keeps_racks = |to: usize| {
+            held_rack
+                .is_none_or(|rack| self.brokers[to].rack == rack || self.rack_peers(index, position, to) == 0)
+        };
         let candidates = self.open.iter().copied().filter(|to| {
-            !self.planned[index].replicas.contains(to) && space.takes_required(*to, bytes, limits)
+            !replicas.contains(to) && keeps_racks(*to) && space.takes_required(*to, bytes, limits)
         });
         lowest(candidates, |&to| {
+            let peers = self.rack_peers(index, position, to);
             (
                 !space.stays_within(to, bytes, limits.full),
-                self.rack_peers(index, position, to),
+                peers,
                 !space.takes_optional(to, bytes, limits),
+                peers > 0 || self.partitions[index].leader_rack != Some(self.brokers[to].rack),
                 offer.cost(to),
             )
         })

@@ -216,6 +216,7 @@ async fn plan(out: &Output, client: &AdminClient, brokers: &[NodeId]) -> Result<
     } else {
         moves::copied_bytes(client, &planned).await?.1
     };
+    moves::warn_of_rack_loss(out, &nodes, &planned);
     nodes.retain(|node| brokers.contains(&node.id));
     Ok(Plan { registered: nodes, moves: planned, resumed: ongoing.len(), bytes_to_copy })
 }

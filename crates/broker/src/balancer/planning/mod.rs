@@ -201,7 +201,7 @@ impl Planner {
             && self.spread_at.is_empty()
             && facts.old_nodes.is_empty()
             && (self.offline_since.is_empty() || facts.settings.replace_after_ms.is_none());
-        is_still.then(|| (facts.image.offset(), facts.settings, dirs.collect()))
+        is_still.then(|| (facts.image.offset(), facts.settings.clone(), dirs.collect()))
     }
 
     fn wait_for_upgrade(&mut self, facts: &Facts<'_>) -> (RoundSteps, BalanceStatus) {

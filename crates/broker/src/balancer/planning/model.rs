@@ -10,6 +10,7 @@ use crate::balance_plan::{
     self, Cause, DirMove, Mobility, Obstacle, Placement, PlanBroker, PlanDir, PlanPartition, PlannedMove,
     Scope,
 };
+use crate::config::leader_rack;
 use crate::controller::decide::balance::CORDON_KEY;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
 use crate::schema::balance::{BALANCE_KEY, MoveReason, Work};
@@ -111,8 +112,9 @@ impl<'a> Model<'a> {
         let settings = facts.image.configs().of(&ConfigResource::topic(topic.name.clone()));
         let opts_out =
             settings.get("balance.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
-        let leader_rack =
-            settings.get("balance.leader.rack").and_then(|it| racks.binary_search(&Some(it.trim())).ok());
+        let own_rack = settings.get(leader_rack::TOPIC_KEY).map(|it| &**it);
+        let leader_rack = leader_rack::of_topic(own_rack, facts.settings.leader_rack.as_deref())
+            .and_then(|it| racks.binary_search(&Some(it)).ok());
         let has_several_dirs = self.brokers.iter().any(|it| it.dirs.len() > 1);
         for (index, partition) in topic.iter() {
             let key = (topic.id, index);
@@ -185,9 +187,12 @@ impl<'a> Model<'a> {
         let mut proposals = Proposals { moves, ..Proposals::default() };
         for &(index, obstacle) in &plan.unplaced {
             let (name, factor) = (|| self.name(index), self.partitions[index].replication_factor);
-            self.block(&mut proposals, index, || match obstacle {
+            let why = || match obstacle {
                 Obstacle::TooFewBrokers if factor > self.partitions[index].replicas.len() => {
-                    format!("too few brokers can take {factor} replicas of {}; add, start or uncordon a broker", name())
+                    format!(
+                        "too few brokers can take {factor} replicas of {}; add, start or uncordon a broker",
+                        name()
+                    )
                 }
                 Obstacle::TooFewBrokers => format!(
                     "{} has more replicas than brokers would remain; add, start or uncordon a broker, or remove a replica with \
@@ -195,7 +200,14 @@ impl<'a> Model<'a> {
                     name()
                 ),
                 Obstacle::NoDiskSpace => self.lacks_space(index, self.facts.disk_limits.full),
-            });
+                Obstacle::LastInRack(broker) => self.keeps_rack(index, self.ids[broker]),
+            };
+            // A replica that stays for its rack holds up no goal of an operator.
+            let is_blocked =
+                |goal: &&str| *goal == REPLACEMENT || !matches!(obstacle, Obstacle::LastInRack(_));
+            for goal in self.goals_of(index).filter(is_blocked) {
+                proposals.obstacles.entry(goal.to_owned()).or_insert_with(why);
+            }
         }
         if self.demands.requires_moves() {
             self.block_offline(&mut proposals);
@@ -212,6 +224,16 @@ impl<'a> Model<'a> {
     pub(super) fn lacks_space(&self, index: usize, percent: u64) -> String {
         format!(
             "{} would fill every possible disk above {percent}%; free disk space, add a broker or raise cluster.balance.disk.max.percent",
+            self.name(index)
+        )
+    }
+
+    fn keeps_rack(&self, index: usize, broker: NodeId) -> String {
+        let rack =
+            self.facts.image.brokers().get(broker).and_then(|it| it.rack.as_deref()).unwrap_or_default();
+        format!(
+            "broker {broker} has the last replica of {} in rack {rack}, and no broker of that rack can take it; start or add one \
+             with free disk space, or give up the rack with `ottla cluster decommission {broker}`",
             self.name(index)
         )
     }
@@ -242,12 +264,6 @@ impl<'a> Model<'a> {
             );
             proposals.obstacles.insert(goal.to_owned(), why);
             proposals.waiting_for_leaders.insert(goal.to_owned());
-        }
-    }
-
-    fn block(&self, proposals: &mut Proposals, index: usize, why: impl Fn() -> String) {
-        for goal in self.goals_of(index) {
-            proposals.obstacles.entry(goal.to_owned()).or_insert_with(&why);
         }
     }
 
@@ -339,8 +355,9 @@ fn plan_dirs(facts: &Facts<'_>, demands: &Demands, id: NodeId) -> Option<Vec<Pla
 }
 
 fn placement(facts: &Facts<'_>, demands: &Demands, id: NodeId) -> Placement {
+    let has_rack = || facts.image.brokers().get(id).is_some_and(|it| it.rack.is_some());
     if demands.is_emptied(id) {
-        Placement::Drained
+        if !demands.leaving.contains_key(&id) && has_rack() { Placement::Lost } else { Placement::Drained }
     } else if !facts.image.is_active(id) || !facts.loads.0.contains_key(&id) || is_cordoned(facts, id) {
         Placement::Cordoned
     } else {

@@ -38,8 +38,13 @@ struct Cluster {
 
 impl Cluster {
     fn new(mode: BalanceMode) -> Cluster {
-        let settings =
-            Settings { mode, interval_ms: INTERVAL_MS, replace_after_ms: None, disk_max_percent: 80 };
+        let settings = Settings {
+            mode,
+            interval_ms: INTERVAL_MS,
+            replace_after_ms: None,
+            disk_max_percent: 80,
+            leader_rack: None,
+        };
         let (image, planner) = (MetadataImage::empty(), Planner::default());
         let mut cluster = Cluster {
             image,
@@ -144,7 +149,7 @@ impl Cluster {
         let asked = self.planner.requests(&self.image, self.now).into_keys();
         let loads = Loads::new(asked.filter(|id| self.silent != Some(*id)).map(|id| (id, self.load(id))));
         let (steps, status) =
-            self.planner.round(&Facts::new(&self.image, &loads, self.settings, &[], self.now));
+            self.planner.round(&Facts::new(&self.image, &loads, self.settings.clone(), &[], self.now));
         for (started, _) in &steps.started {
             self.reassign(started.partition, &started.to);
             if started.reason != MoveReason::Leader {
@@ -454,4 +459,60 @@ fn continuous_balancing_does_not_move_a_partition_again_at_once() {
     let is_repeated =
         |it: &StartedMove| it.reason == MoveReason::Spread && moved.iter().any(|old| old.key() == it.key());
     assert!(!again.iter().any(|it| is_repeated(&it.0)));
+}
+
+/// Broker 3 is alone in rack b, and has been offline for long enough to be replaced.
+fn with_lost_rack() -> Cluster {
+    let mut cluster = Cluster::new(BalanceMode::On);
+    cluster.settings.replace_after_ms = Some(0);
+    (1..=4).for_each(|id| cluster.register_in(id, id == 3, Some(if id == 3 { "b" } else { "a" })));
+    for partition_id in (0..12).filter(|index| index % 3 > 0) {
+        let leader = 3 - partition_id % 3;
+        let (isr, defaults) = (Some(vec![leader]), PartitionChangeRecord::default());
+        cluster.apply(PartitionChangeRecord { partition_id, topic_id: TOPIC_ID, leader, isr, ..defaults });
+    }
+    cluster
+}
+
+#[test]
+fn the_last_replica_in_a_rack_is_replaced_only_within_that_rack() {
+    let mut cluster = with_lost_rack();
+    let (steps, status) = cluster.round(20);
+    assert!(steps.started.iter().all(|(it, _)| !it.from.contains(&3)), "{steps:?}");
+    let why = status.replacement_blocked.unwrap();
+    assert!(why.starts_with("broker 3 has the last replica of t-1 in rack b"), "{why}");
+
+    cluster.register_in(5, false, Some("b"));
+    let (steps, status) = cluster.round(1);
+    assert_eq!((copies(&steps), status.replacement_blocked), (vec![5; 4], None));
+}
+
+#[test]
+fn a_decommission_gives_up_a_rack_after_a_warning() {
+    let mut cluster = with_lost_rack();
+    let objective = Objective::Decommission { broker: 3, ignores_deleted_topics: false };
+    let loads = Loads::new([1, 2, 4].into_iter().map(|id| (id, cluster.load(id))));
+    let facts = Facts::new(&cluster.image, &loads, cluster.settings.clone(), &[], 0);
+    let notes = cluster.planner.preview(&facts, std::slice::from_ref(&objective)).unwrap().notes;
+    assert!(notes.iter().any(|it| it.contains("8 partitions") && it.contains("rack b")), "{notes:?}");
+
+    cluster.state(objective);
+    let (steps, status) = cluster.round(1);
+    assert!(steps.started.iter().any(|(it, _)| it.reason == MoveReason::Drain));
+    assert_eq!(status.replacement_blocked, None);
+}
+
+#[test]
+fn the_leader_rack_of_the_cluster_applies_unless_the_topic_has_its_own() {
+    for (own, leads) in [(None, true), (Some("a"), false)] {
+        let mut cluster = Cluster::new(BalanceMode::Off);
+        cluster.settings.leader_rack = Some("b".to_owned());
+        cluster.apply(config_record(&ConfigResource::topic("t"), "balance.leader.rack", own));
+        (1..=4).for_each(|id| cluster.register_in(id, false, Some(if id == 3 { "b" } else { "a" })));
+        cluster.state(Objective::Balance);
+        cluster.round(1);
+        let with_replica = cluster.image.topics().get("t").unwrap().iter().filter(|(index, _)| index % 3 > 0);
+        let unmoved = Vec::from_iter(with_replica.filter(|(_, it)| !it.is_reassigning()));
+        assert!(!unmoved.is_empty() && unmoved.iter().all(|(_, it)| (it.preferred_leader() == 3) == leads));
+    }
 }

@@ -8,6 +8,7 @@ use super::running::RunningMove;
 use super::traffic::Traffic;
 use super::{Facts, dir_drains, pause, status};
 use crate::admin::health::describe_strays;
+use crate::admin::rack_loss;
 use crate::balance_plan::{Mobility, Placement, Scope};
 use crate::controller::ApiError;
 use crate::controller::decide::balance::{check_known_broker, deleted_topic_on, new_goal, occupied_brokers};
@@ -121,6 +122,8 @@ pub(super) fn preview(
         let (topic, from) = (facts.topic_name(key).to_owned(), origin(state));
         PreviewMove { topic, partition: key.1, from, to: it.to, log_dir, reason: it.reason }
     }));
+    let moves = preview.moves.iter().map(|it| (format!("{}-{}", it.topic, it.partition), &*it.from, &*it.to));
+    preview.notes.extend(rack_loss::warning(moves, |id| facts.image.brokers().get(id)?.rack.as_deref()));
     Ok(preview)
 }
 

@@ -1,15 +1,16 @@
 //! The `cluster.balance.*` settings, and the waits that follow from them.
 
-use crate::config::Layers;
+use crate::config::{Layers, leader_rack};
 use crate::schema::balance::BalanceMode;
 use crate::types::Ms;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::balancer) struct Settings {
     pub(in crate::balancer) mode: BalanceMode,
     pub(in crate::balancer) interval_ms: Ms,
     pub(in crate::balancer) replace_after_ms: Option<Ms>,
     pub(in crate::balancer) disk_max_percent: u64,
+    pub(in crate::balancer) leader_rack: Option<String>,
 }
 
 impl Settings {
@@ -23,6 +24,7 @@ impl Settings {
             interval_ms: layers.number("cluster.balance.interval.ms"),
             replace_after_ms: Some(layers.number("cluster.balance.replace.after.ms")).filter(|it| *it >= 0),
             disk_max_percent: layers.number("cluster.balance.disk.max.percent").unsigned_abs(),
+            leader_rack: leader_rack::of_cluster(layers).map(str::to_owned),
         }
     }
 

@@ -43,7 +43,8 @@ const TOPIC_KEYS: [&str; 7] = [
     "retention.ms",
 ];
 /// Brokers and controllers both act on these.
-const SHARED_KEYS: [&str; 2] = ["delete.topic.enable", "unclean.leader.election.enable"];
+const SHARED_KEYS: [&str; 3] =
+    ["cluster.balance.leader.rack", "delete.topic.enable", "unclean.leader.election.enable"];
 /// Only controllers act on these. A broker's file may state them too, as long as it agrees with the controller's.
 const CONTROLLER_KEYS: [&str; 2] = ["topic.deletion.grace.ms", "topic.deletion.protection.enable"];
 
