@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from rig import places
 from rig.admin import create_coordinator_topics
@@ -45,17 +45,36 @@ def test_broker_down(book: Runbook) -> None:
 
 
 def test_under_replicated(book: Runbook) -> None:
-    _, follower = book.configure()
+    leader, follower = book.configure(properties={"transaction.state.log.min.isr": 2, "share.coordinator.state.topic.min.isr": 2})
     book.start("1:2", "min.insync.replicas=2")
+    internal = ("__consumer_offsets", "__transaction_state", "__share_group_state")
+    create_coordinator_topics(leader)
+    book.ottla("topics create __share_group_state --replica-assignment 1:2 -c min.insync.replicas=2")
+    book.ottla("configs set --broker-defaults min.insync.replicas=2")
+    book.cluster.until_in_sync(*internal)
     follower.stop()
     until_reported(book, "UNDER_MIN_ISR", PARTITION)
     assert "REPLICA_OFFLINE" in book.run("explain partition", append="--json", status=3)
     assert "2" in book.run("configs describe").split()
     book.run("configs set")
     book.write()
+    for topic in internal:
+        until_reported(book, "UNDER_MIN_ISR", topic)
+        book.run(f"set --topic {topic}")
     until_cleared(book, "UNDER_MIN_ISR")
     assert "UNDER_REPLICATED" in findings(book)
+    with closing(Consumer({"bootstrap.servers": leader.bootstrap, "group.id": "billing", "auto.offset.reset": "earliest"})) as consumer:
+        consumer.subscribe([TOPIC])
+        assert not until("the group reads", lambda: consumer.consume(1, 0.1))[0].error()
+        producer = Producer({"bootstrap.servers": leader.bootstrap, "transactional.id": "billing"})
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, 1)], consumer.consumer_group_metadata(), 60)
+        producer.commit_transaction(60)
     follower.start()
+    until_cleared(book, "UNDER_REPLICATED")
+    book.run("configs delete", append="--yes")
+    book.run("min.insync.replicas=2")
     book.finish()
 
 

@@ -11,7 +11,7 @@ from rig.cluster import Cluster
 from rig.consumers import CLASSIC, CONSUMER, FAST_REBALANCES
 from rig.remote_storage import TIERING
 from rig.wait import until
-from test_explain import AUTHORIZER, HOUR, TIERED, Explain, add_listener, create, write
+from test_explain import AUTHORIZER, HOUR, TIERED, Explain, add_listener, create, open_transaction, write
 
 pytestmark = pytest.mark.ottla_only("it lacks the private RPCs")
 
@@ -188,3 +188,46 @@ def test_a_mirrored_group_whose_source_is_lost(new_broker, name):
     until_found(cli, ("group", name), "GROUP_HELD_BY_MIRROR")
     source.kill()
     until("the advice is a failover", lambda: "ottla mirror failover dr" in cli.findings("group", name)["GROUP_HELD_BY_MIRROR"])
+
+
+def test_internal_topics_below_their_minimum_isr_are_the_cause(ends, name):
+    one_partition = {f"{it}.num.partitions": 1 for it in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")}
+    cluster = ends(Cluster("explain-internal", nodes=2, controllers=1, properties={**FAST_REBALANCES, **one_partition}))
+    cluster.start()
+    node, cli = cluster.node(1), Explain("-b", cluster.node(1).bootstrap)
+    create(cluster, name)
+    codes = {"__transaction_state": "TRANSACTION", "__share_group_state": "SHARE_STATE", "__consumer_offsets": "OFFSETS"}
+    with member(node, name, [name], CLASSIC) as client:
+        until_assigned(client)
+        producer = open_transaction(node, name, [name])
+        commit(client, name, 0)
+        until("the share group is assigned", lambda: share_heartbeat(node, "shared", name, 0) or "NO_PROBLEM_FOUND" in cli.findings("group", "shared"))
+        cluster.until_in_sync(*codes)
+        cluster.node(2).stop()
+
+        def check(topic, question, symptom=None):
+            code = f"{codes[topic]}_TOPIC_UNWRITABLE"
+            found = until_found(cli, question, code, lambda: client.poll(0.05))
+            assert next(iter(found)) == code and f"{topic}-0" in found[code] and "min.insync.replicas=2" in found[code], found
+            assert not symptom or f"Resolve {code} first" in found[symptom], found
+
+        def set_minimum(topic):
+            cli.run("configs", "set", "-t", topic, "min.insync.replicas=2")
+
+        set_minimum("__transaction_state")
+        check("__transaction_state", ("partition", f"{name}-0"), "OPEN_TRANSACTION")
+        check("__transaction_state", ("group", name), "OPEN_TRANSACTION")
+        write(node, create(cluster, f"{name}-plain"), [HOUR])
+        with member(node, "plain", [f"{name}-plain"], CLASSIC) as stalled:
+            until_assigned(stalled)
+            found = until_found(cli, ("group", "plain"), "TRANSACTION_TOPIC_UNWRITABLE")
+        assert found["TRANSACTION_TOPIC_UNWRITABLE"].startswith("warning"), found
+        set_minimum("__share_group_state")
+        check("__share_group_state", ("group", "shared"))
+        set_minimum("__consumer_offsets")
+        check("__consumer_offsets", ("group", "new"), "GROUP_NOT_FOUND")
+        check("__consumer_offsets", ("group", name))
+
+        cluster.node(2).start()
+        producer.commit_transaction(60)
+        until("no cause is left", lambda: not any("UNWRITABLE" in it for it in cli.findings("group", name)))

@@ -6,6 +6,7 @@ mod backoff;
 mod allowance;
 mod calendar;
 mod collect_btree;
+mod coordinator_key;
 mod error_code;
 mod ids;
 mod murmur2;
@@ -20,6 +21,7 @@ pub use backoff::Backoff;
 pub use allowance::Allowance;
 pub use calendar::{Civil, civil, java_date};
 pub use collect_btree::CollectBTree;
+pub use coordinator_key::partition_for;
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicName,

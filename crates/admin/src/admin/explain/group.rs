@@ -5,11 +5,15 @@ mod membership;
 mod partitions;
 mod progress;
 mod rebalances;
+mod state_topics;
 mod transactions;
 
 use std::collections::BTreeSet;
 
 pub use self::coordinator::{NOT_FOUND, UNAVAILABLE};
+use self::state_topics::StateTopics;
+pub use self::state_topics::{OFFSETS_UNWRITABLE, SHARE_STATE_UNWRITABLE};
+use super::internal_topics::TRANSACTIONS;
 use super::{Explanation, Finding, Severity, mirror, rejected};
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::groups::{self, Group, GroupMember, GroupType};
@@ -115,7 +119,17 @@ fn finding(
 
 /// A group that lags is watched for a few seconds, to see whether its offsets move.
 pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanation, AdminError> {
-    let subject = format!("Group {group}");
+    let mut checks = StateTopics::default();
+    checks.check_offsets(client, group).await;
+    let own = Box::pin(findings(client, group, &mut checks)).await;
+    Ok(Explanation::new(format!("Group {group}"), checks.merge(own)?))
+}
+
+async fn findings(
+    client: &AdminClient,
+    group: &str,
+    checks: &mut StateTopics,
+) -> Result<Vec<Finding>, AdminError> {
     let described = match Box::pin(coordinator::describe(client, group)).await? {
         Ok(described) => described,
         Err(mut missing) => {
@@ -125,9 +139,10 @@ pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanat
                 missing.next_step = "Its clients were rejected. The next findings say why.".to_owned();
             }
             findings.push(missing);
-            return Ok(Explanation::new(subject, findings));
+            return Ok(findings);
         }
     };
+    checks.check_share_state(client, &described).await;
     let activity = group_control::activity(client, group).await?;
     let now_ms = activity.as_ref().map_or_else(|| client.now(), |it| it.now_ms);
     let facts = Facts { group: described, activity, now_ms };
@@ -145,6 +160,7 @@ pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanat
         add_rejections(&mut findings, &entries, gaps);
     }
     findings.extend(rebalances::findings(&facts));
+    findings.extend(checks.suspect_transactions(client, &findings).await);
     defer_to_causes(&mut findings);
     let is_clear = |it: &Finding| it.severity == Severity::Info && it.code != progress::UNKNOWN;
     if !facts.is_held() && findings.iter().all(is_clear) {
@@ -153,7 +169,7 @@ pub async fn explain_group(client: &AdminClient, group: &str) -> Result<Explanat
     if facts.activity.is_none() {
         findings.push(limited_evidence(&facts));
     }
-    Ok(Explanation::new(subject, findings))
+    Ok(findings)
 }
 
 /// Replaces the advice of findings that are only symptoms: it would have the operator restart clients that are not at fault.
@@ -172,6 +188,7 @@ fn defer_to_causes(findings: &mut [Finding]) {
         ("GROUP_TOO_LARGE", REBALANCE_SYMPTOMS),
         ("SHARE_STATE_LOST", UNREADABLE_SYMPTOMS),
         ("OFFSETS_UNAVAILABLE", UNREADABLE_SYMPTOMS),
+        (TRANSACTIONS.code, &["OPEN_TRANSACTION", "PENDING_TRANSACTIONAL_OFFSETS"]),
     ] {
         let Some(at) = findings.iter().position(|it| it.code == cause && it.severity == Severity::Problem)
         else {

@@ -3,12 +3,14 @@
 mod access;
 mod cluster;
 pub mod group;
+mod internal_topics;
 pub mod mirror;
 mod partition;
 pub(super) mod probe;
 mod reading;
 mod rejected;
 mod topic;
+mod writability;
 
 pub use access::{AccessQuestion, explain_access};
 pub use cluster::{explain_cluster, with_controller_check};

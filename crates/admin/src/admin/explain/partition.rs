@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use self::replicas::{PartitionFacts, Replica};
+use super::internal_topics::TRANSACTIONS;
 use super::probe::{self, ProbeError, QUICK, Settings};
 use super::{Explanation, Finding, Severity, mirror};
 use crate::admin::configs::ConfigKind;
@@ -38,7 +39,13 @@ pub async fn explain_partition(
     } else if facts.may_have_open_transactions() {
         match transactions::findings(client, &facts, sees_all_transactions).await {
             Ok(found) => findings.extend(found),
-            Err(error) => gaps.push(format!("Cannot check for open transactions: {error}")),
+            Err(error) => {
+                gaps.push(format!("Cannot check for open transactions: {error}"));
+                // A coordinator that cannot write may hold its responses back.
+                if error.is_retriable() {
+                    findings.extend(Box::pin(TRANSACTIONS.check(client, None)).await.ok().flatten());
+                }
+            }
         }
     }
     // A known problem already says that requests fail, and why.

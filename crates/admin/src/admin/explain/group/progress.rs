@@ -80,8 +80,7 @@ pub(super) async fn findings(
         is_consumed && it.next() < it.end && it.share_lag != Some(0)
     };
     let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect_btree();
-    findings.extend(transactions::pending_offsets(client, facts).await?);
-    findings.extend(transactions::open_transactions(client, facts, &mut behind).await?);
+    findings.extend(transactions::findings(client, facts, &mut behind).await?);
     findings.extend(rewinds(facts, &mut behind));
     if facts.group.state == "Stable" || is_self_assigned {
         findings.extend(stalls(client, facts, &behind).await?);

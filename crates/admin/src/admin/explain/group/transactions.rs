@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::progress::Selection;
 use super::{Facts, STALL_MS, finding};
+use crate::admin::explain::internal_topics::TRANSACTIONS;
 use crate::admin::explain::reading::{self, Reading};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::Partition;
@@ -62,9 +63,32 @@ fn assess(facts: &Facts, known: &Known, producer: i64, partition: Option<&Partit
     }
 }
 
-pub(super) async fn pending_offsets(
+/// The findings about open transactions and their coordinators. Removes the partitions that they block from `behind`.
+pub(super) async fn findings(
     client: &AdminClient,
     facts: &Facts,
+    behind: &mut Selection<'_>,
+) -> Result<Vec<Finding>, AdminError> {
+    let mut owners = Vec::new();
+    let mut findings = Vec::from_iter(pending_offsets(client, facts, &mut owners).await?);
+    findings.extend(open_transactions(client, facts, behind, &mut owners).await?);
+    // The coordinator of an unidentified transaction may be that of any partition.
+    let ids: Option<Vec<String>> = owners.into_iter().collect();
+    match Box::pin(TRANSACTIONS.check(client, ids.as_deref())).await {
+        Ok(cause) => findings.extend(cause),
+        Err(error) => {
+            let stalled = findings.iter_mut().filter(|it| it.severity != Severity::Info);
+            stalled.for_each(|it| it.evidence.push(TRANSACTIONS.gap(&error)));
+        }
+    }
+    Ok(findings)
+}
+
+/// Adds the transactional id of each reported transaction to `owners`.
+async fn pending_offsets(
+    client: &AdminClient,
+    facts: &Facts,
+    owners: &mut Vec<Option<String>>,
 ) -> Result<Option<Finding>, AdminError> {
     let Some(before) = facts.activity.as_ref().filter(|it| !it.pending_offsets.is_empty()) else {
         return Ok(None);
@@ -80,6 +104,7 @@ pub(super) async fn pending_offsets(
             let (transaction, severity) = assess(facts, &known, *producer, None);
             evidence.push(format!("An offset of {}-{} is part of {transaction}.", partition.0, partition.1));
             worst = worst.min(severity);
+            owners.push(known.get(producer).map(|it| it.0.clone()));
         }
     }
     Ok((!evidence.is_empty()).then(|| {
@@ -107,11 +132,13 @@ async fn oldest_open(
     Ok(found.collect_btree())
 }
 
-/// Finds the partitions in which the group has reached the last stable offset, and removes them from `behind`.
-pub(super) async fn open_transactions(
+/// Finds the partitions in which the group has reached the last stable offset, and removes them from `behind`. Adds the transactional
+/// id of each reported transaction to `owners`.
+async fn open_transactions(
     client: &AdminClient,
     facts: &Facts,
     behind: &mut Selection<'_>,
+    owners: &mut Vec<Option<String>>,
 ) -> Result<Option<Finding>, AdminError> {
     let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
     let mut blocked = oldest_open(client, &partitions).await?;
@@ -146,6 +173,7 @@ pub(super) async fn open_transactions(
             let name = format!("{}-{}", partition.0, partition.1);
             let line = format!("The last stable offset of {name} is held at {offset} by {transaction}.");
             found.push((severity, name, line));
+            owners.push(known.get(&producer).map(|it| it.0.clone()));
         }
     }
     found.sort_by_key(|it| it.0);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::admin::explain::probe::{ProbeError, Settings, replica_failure};
+use crate::admin::explain::writability::{self, WriteFacts, WriteRejection, write_rejection};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::text::{bytes, duration, last_argument, option};
 use crate::schema::messages::describe_partition_activity::{FollowerActivity, ReplicaActivity};
@@ -11,7 +12,6 @@ use crate::types::{ErrorCode, Ms, NodeId, PartitionIndex};
 
 /// A follower that has not fetched, or an ISR member that has not caught up, for this long is worth a finding.
 const STALLED_MS: Ms = 5000;
-const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
 #[derive(Default)]
@@ -139,12 +139,15 @@ impl PartitionFacts {
         self.leader_activity()?.followers.iter().find(|it| it.broker == broker)
     }
 
-    fn is_under_min_isr(&self) -> bool {
-        let by_settings = || {
-            let min = self.settings.number(MIN_ISR).unwrap_or(1).min(self.replicas.len() as i64);
-            (self.isr.len() as i64) < min
-        };
-        self.leader_activity().map_or_else(by_settings, |it| it.is_under_min_isr)
+    fn write_rejection(&self) -> Option<WriteRejection> {
+        write_rejection(&WriteFacts {
+            name: &self.name(),
+            has_leader: self.leader.is_some(),
+            isr: &self.isr,
+            replica_count: self.replicas.len(),
+            leader: self.leader_activity(),
+            settings: &self.settings,
+        })
     }
 
     fn assignment(&self) -> String {
@@ -200,7 +203,7 @@ impl PartitionFacts {
         }
         let mut findings =
             Vec::from_iter(if self.leader.is_some() { self.isr_finding() } else { Some(self.no_leader()) });
-        let is_unavailable = self.leader.is_none() || self.is_under_min_isr();
+        let is_unavailable = self.write_rejection().is_some();
         for replica in &self.replicas {
             let is_vital = is_unavailable || Some(replica.broker) == self.leader;
             findings.extend(
@@ -273,15 +276,12 @@ impl PartitionFacts {
         let brokers = self.replicas.iter().map(|it| it.broker);
         let missing: Vec<_> =
             brokers.filter(|id| !self.isr.contains(id) && !self.adding.contains(id)).collect();
-        let (name, count) = (self.name(), self.isr.len());
-        let evidence = self.summary().into_iter().chain([self.settings.line(&[MIN_ISR])]).collect();
-        if self.is_under_min_isr() {
-            let cause = format!(
-                "The ISR of {name} has a size of {count}, below {MIN_ISR}: acks=all writes fail with NOT_ENOUGH_REPLICAS, and the \
-                 high watermark does not advance."
-            );
-            let next_step = "Bring a replica back into the ISR. The next findings say why each is missing.";
-            return Some(Finding::new("UNDER_MIN_ISR", Severity::Problem, cause, evidence, next_step));
+        let name = self.name();
+        let evidence =
+            self.summary().into_iter().chain([self.settings.line(writability::SETTINGS)]).collect();
+        if let Some(WriteRejection { code, cause, remedy, .. }) = self.write_rejection() {
+            let next_step = format!("{remedy} The next findings say why each is missing.");
+            return Some(Finding::new(code, Severity::Problem, cause, evidence, next_step));
         }
         // An acks=all write waits for every ISR member, so each must have responded.
         let mut members = self.replicas.iter().filter(|it| self.isr.contains(&it.broker));

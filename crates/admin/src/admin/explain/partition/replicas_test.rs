@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::admin::explain::writability::MIN_ISR;
 
 /// Broker 1 leads, and replica 3 is 40 offsets behind.
 fn facts(isr: &[NodeId], fetched_ms_ago: Ms) -> PartitionFacts {

@@ -1,6 +1,7 @@
 //! The transactions that hold a partition's last stable offset.
 
 use super::replicas::PartitionFacts;
+use crate::admin::explain::internal_topics::TRANSACTIONS;
 use crate::admin::explain::probe::{self, SLOW};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::{Partition, has_code, only};
@@ -61,7 +62,24 @@ pub(super) async fn findings(
         let (open, now) = (open_transactions(client, &partition).await?, client.now());
         let start = |it: &ProducerState| (it.producer_id, it.current_txn_start_offset);
         owned.retain(|(_, producer)| open.iter().any(|it| start(it) == start(producer)));
-        Ok(owned.iter().map(|(owner, producer)| finding(facts, producer, owner, open.len(), now)).collect())
+        let mut findings = Vec::new();
+        for (owner, producer) in &owned {
+            let mut found = finding(facts, producer, owner, open.len(), now);
+            if let Owner::Coordinator { id, .. } = owner {
+                match Box::pin(TRANSACTIONS.check(client, Some(std::slice::from_ref(id)))).await {
+                    Ok(Some(cause)) => {
+                        found.next_step = format!("Resolve {} first.", cause.code);
+                        findings.extend((!findings.contains(&cause)).then_some(cause));
+                    }
+                    Err(error) if found.severity != Severity::Info => {
+                        found.evidence.push(TRANSACTIONS.gap(&error))
+                    }
+                    Ok(None) | Err(_) => {}
+                }
+            }
+            findings.push(found);
+        }
+        Ok(findings)
     })
     .await
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::{LeaderReport, listed};
+use crate::admin::explain::probe::Settings;
+use crate::admin::explain::writability::{WriteFacts, WriteRejection, write_rejection};
 use crate::admin::explain::{Finding, Severity};
+use crate::admin::partition_states::node_ids;
 use crate::admin::text::last_argument;
 use crate::schema::api::metadata_response::MetadataResponsePartition;
 use crate::schema::messages::describe_partition_activity::ReplicaActivity;
@@ -20,10 +23,21 @@ pub(super) fn findings(
     let leaders: BTreeMap<_, _> =
         reports.iter().flat_map(|it| &it.replicas).map(|it| (it.partition, it)).collect_btree();
     let mut affected = BTreeMap::<Condition, Vec<PartitionIndex>>::new();
+    let unknown = Settings::default();
     for partition in partitions {
         let report = reports.iter().find(|it| it.broker == partition.leader_id.0);
-        let min_isr = report.and_then(|it| it.settings.number("min.insync.replicas")).unwrap_or(1);
-        if let Some(found) = condition(partition, leaders.get(&partition.partition_index).copied(), min_isr) {
+        let leader = leaders.get(&partition.partition_index).copied();
+        let rejection = write_rejection(&WriteFacts {
+            name: &format!("{topic}-{}", partition.partition_index),
+            has_leader: partition.leader_id.0 >= 0,
+            isr: &node_ids(&partition.isr_nodes),
+            replica_count: partition.replica_nodes.len(),
+            // With a gap, the report may have been derived from the settings.
+            leader: leader
+                .filter(|it| it.is_leader && it.error_code == 0 && report.is_some_and(|it| it.gap.is_none())),
+            settings: report.map_or(&unknown, |it| &it.settings),
+        });
+        if let Some(found) = condition(partition, leader, rejection) {
             affected.entry(found).or_default().push(partition.partition_index);
         }
     }
@@ -39,13 +53,11 @@ pub(super) fn findings(
 fn condition(
     partition: &MetadataResponsePartition,
     leader: Option<&ReplicaActivity>,
-    min_isr: i64,
+    rejection: Option<WriteRejection>,
 ) -> Option<Condition> {
     let (isr, replicas) = (partition.isr_nodes.len(), partition.replica_nodes.len());
     let factor = replicas.saturating_sub(leader.map_or(0, |it| it.adding.len()));
-    Some(if partition.leader_id.0 < 0 {
-        ("NO_LEADER", Severity::Problem, "Partitions have no leader, so reads and writes fail.")
-    } else if leader.is_some_and(|it| it.has_missing_files) {
+    Some(if leader.is_some_and(|it| it.has_missing_files) {
         ("LOG_FILES_MISSING", Severity::Problem, "Partitions have missing log files on their leader.")
     } else if leader.is_some_and(|it| it.is_corrupt) {
         ("REPLICA_CORRUPT", Severity::Problem, "Partitions have a corrupt log on their leader.")
@@ -55,12 +67,8 @@ fn condition(
             Severity::Problem,
             "Partitions have no disk space left on their leader, so writes fail.",
         )
-    } else if leader.is_some_and(|it| it.is_under_min_isr) || min_isr.min(factor as i64) > isr as i64 {
-        (
-            "UNDER_MIN_ISR",
-            Severity::Problem,
-            "Partitions have an ISR below min.insync.replicas, so acks=all writes fail.",
-        )
+    } else if let Some(rejection) = rejection {
+        (rejection.code, Severity::Problem, rejection.topic_cause)
     } else if isr < factor {
         ("UNDER_REPLICATED", Severity::Warning, "Partitions have replicas outside the ISR.")
     } else {

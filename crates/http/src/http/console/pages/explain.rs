@@ -7,7 +7,9 @@ use super::group::LoadedGroup;
 use super::text::Url;
 use super::view::{Card, Notice, Page, Span, Tone};
 use super::{Reply, runbook, topic};
-use crate::admin::explain::group::{NOT_FOUND, UNAVAILABLE, explain_group};
+use crate::admin::explain::group::{
+    NOT_FOUND, OFFSETS_UNWRITABLE, SHARE_STATE_UNWRITABLE, UNAVAILABLE, explain_group,
+};
 use crate::admin::explain::{
     AccessQuestion, Explanation, Finding, Severity, explain_access, explain_partition, explain_topic,
     with_controller_check,
@@ -94,7 +96,13 @@ pub(super) async fn group(cx: &Context) -> Outcome<Reply> {
     let explanation =
         with_controller_check(&cx.client, subject.clone(), Box::pin(explain_group(&cx.client, id))).await;
     // The frame needs the coordinator, whose failure must not hide the cause of the outage.
-    let frameless = [Code::NoActiveController.info().name, UNAVAILABLE, NOT_FOUND];
+    let frameless = [
+        Code::NoActiveController.info().name,
+        UNAVAILABLE,
+        NOT_FOUND,
+        OFFSETS_UNWRITABLE,
+        SHARE_STATE_UNWRITABLE,
+    ];
     let page = match explanation.iter().flat_map(|it| &it.findings).any(|it| frameless.contains(&it.code)) {
         true => Page::new(&subject),
         false => LoadedGroup::load(cx).await?.frame(),
