@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::replica::partition::follower_reads::FollowerReads;
 use crate::replica::{Partition, ReplicaManager};
 
 /// Waiting produces fail when their leader is cut off at two checks in a row. A leader that was only paused learns of its successor
@@ -22,7 +23,7 @@ pub(in crate::replica) async fn fail_produces_when_cut_off(replicas: Arc<Replica
         }
         let mut failed = 0;
         for topic in replicas.topics() {
-            topic.iter().for_each(|partition| partition.wake_consumers_if_stale());
+            topic.iter().for_each(|partition| FollowerReads::new(partition).wake_consumers_if_stale());
             for partition in topic.iter().filter(|partition| Partition::is_cut_off(partition)) {
                 let key = (partition.topic_id(), partition.index());
                 if before.contains(&key) {

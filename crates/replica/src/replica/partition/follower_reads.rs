@@ -8,7 +8,16 @@ use crate::types::{ErrorCode, Ms, NodeId, millis};
 /// How long a follower without a controller lease trusts its place in the ISR. This outlasts a controller failover.
 const STALE_AFTER_MS: Ms = 3000;
 
-impl Partition {
+/// A partition as the follower that consumers read from.
+pub(in crate::replica) struct FollowerReads<'a> {
+    partition: &'a Partition,
+}
+
+impl<'a> FollowerReads<'a> {
+    pub(in crate::replica) fn new(partition: &'a Partition) -> Self {
+        FollowerReads { partition }
+    }
+
     /// The result that sends a consumer to `leader`, or `None` if this follower serves the read.
     pub(super) fn send_back_to(
         &self,
@@ -16,7 +25,7 @@ impl Partition {
         state: &mut State,
         read: &Read<'_>,
     ) -> Option<PartitionRead> {
-        let me = self.shared.node_id;
+        let me = self.partition.shared.node_id;
         let has_left_isr = leader >= 0 && state.registration().is_some_and(|it| !it.isr.contains(&me));
         if !has_left_isr && !self.may_have_left_isr(leader) {
             return None;
@@ -39,7 +48,7 @@ impl Partition {
     /// True if the metadata may be too old to show that this follower has left the ISR. In a controller outage, a follower whose leader
     /// responds is still in it.
     fn may_have_left_isr(&self, leader: NodeId) -> bool {
-        let shared = &self.shared;
+        let shared = &self.partition.shared;
         shared.lease.check().is_err()
             && (shared.lease.is_cut_off_for(millis(STALE_AFTER_MS))
                 || shared.leader_contacts.is_overdue_at(leader, shared.now() - STALE_AFTER_MS))
@@ -48,7 +57,7 @@ impl Partition {
     /// Has the waiting fetches of a follower that is cut off read again, because no record and no metadata will wake them. Skips a
     /// partition that is in use.
     pub(in crate::replica) fn wake_consumers_if_stale(&self) {
-        if let Some(mut state) = self.lock.try_lock()
+        if let Some(mut state) = self.partition.lock.try_lock()
             && let Role::NotLeader { leader, .. } = state.role
             && !state.commit.consumers().is_empty()
             && self.may_have_left_isr(leader)

@@ -10,7 +10,7 @@
 mod access;
 mod append;
 mod append_types;
-mod follower_reads;
+pub(super) mod follower_reads;
 mod high_watermark;
 mod leading;
 mod lock;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
+use super::follower_reads::FollowerReads;
 use super::state::check_epoch;
 use super::{
     Deferred, Isolation, Partition, PartitionRead, Rack, Read, Role, State, fault_code,
@@ -72,7 +73,7 @@ impl Partition {
         if read.follower.is_none() {
             let rejection = match state.role {
                 Role::Leader(_) => self.check_lease(&state).err().map(PartitionRead::failed),
-                Role::NotLeader { leader, .. } => self.send_back_to(leader, &mut state, read),
+                Role::NotLeader { leader, .. } => FollowerReads::new(self).send_back_to(leader, &mut state, read),
                 Role::Offline | Role::Gone(_) => None,
             };
             if let Some(rejection) = rejection {
