@@ -65,6 +65,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("acks.all.durability", "fsync", Shows::Partition),
     ("cluster.balance.disk.max.percent", "70", Shows::Balancing),
     ("cluster.balance.interval.ms", "1000", Shows::Balancing),
+    ("cluster.balance.leader.rack", "a", Shows::Balancing),
     ("cluster.balance.mode", "off", Shows::Balancing),
     ("cluster.balance.replace.after.ms", "60000", Shows::Balancing),
     ("compression.gzip.level", "2", Shows::Partition),
