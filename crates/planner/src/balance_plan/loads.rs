@@ -86,6 +86,9 @@ const TOLL: f64 = 0.35;
 const WIDE_GAP: f64 = 0.15;
 /// The same within a topic, whose few partitions cannot be spread as evenly.
 const WIDE_GAP_IN_TOPIC: f64 = 0.5;
+/// This much of a partition's traffic does not count. Only the exact counts then place a nearly idle partition, whose few records
+/// would otherwise decide between two brokers differently in each round.
+const IDLE_BYTES_PER_SECOND: u64 = 1024;
 /// Sizes and rates come from brokers. This limit keeps their sums exact.
 const WEIGHT_MAX: u64 = 1 << 36;
 
@@ -106,8 +109,9 @@ impl Role {
     #[inline]
     pub(super) fn weight(self, partition: &PlanPartition) -> Load {
         let kib = if partition.bytes < SMALL_REPLICA_BYTES { 0 } else { partition.bytes >> 10 };
-        let [kib, bytes_in, bytes_out] =
-            [kib, partition.bytes_in, partition.bytes_out].map(|it| it.min(WEIGHT_MAX) as i64 as f64);
+        let [bytes_in, bytes_out] =
+            [partition.bytes_in, partition.bytes_out].map(|it| it.saturating_sub(IDLE_BYTES_PER_SECOND));
+        let [kib, bytes_in, bytes_out] = [kib, bytes_in, bytes_out].map(|it| it.min(WEIGHT_MAX) as i64 as f64);
         match self {
             Role::Follower => [1.0, kib, bytes_in, 0.0, 0.0],
             Role::Leader => [1.0, kib, 2.0 * bytes_in + bytes_out, 1.0, kib],

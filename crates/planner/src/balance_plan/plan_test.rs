@@ -436,3 +436,17 @@ fn topics_that_are_each_as_even_as_possible_hide_no_uneven_cluster() {
     let [first, second, ..] = loads(&after, false);
     assert!(first.abs_diff(second) <= 2, "{first} and {second}");
 }
+
+#[test]
+fn a_trickle_of_writes_does_not_decide_where_a_partition_is_led() {
+    let brokers = brokers(&[0; 2]);
+    let plan_with = |bytes_in| {
+        let idle = PlanPartition { bytes_in, ..partition(0, vec![0, 1]) };
+        let busy = PlanPartition { topic: 1, bytes_in: 1 << 20, ..partition(0, vec![0]) };
+        let others = [vec![0, 1], vec![1, 0], vec![1, 0]].map(|replicas| partition(0, replicas));
+        let partitions = [&[idle][..], &others, &[busy]].concat();
+        let plan = plan(&brokers, &partitions, Scope::Balance, LIMITS);
+        plan.moves.into_iter().map(|it| (it.partition, it.to)).collect::<Vec<_>>()
+    };
+    assert_eq!(plan_with(1000), plan_with(0));
+}

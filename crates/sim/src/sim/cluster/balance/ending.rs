@@ -135,14 +135,23 @@ impl Operator<'_> {
         plans.zip(&self.world.ledgers).any(|(plan, ledger)| plan.rates[1] > 0 && ledger.bytes() >= MIB)
     }
 
-    /// Nothing may move for a while. A cluster may be just below the limit at which balancing starts, so growth may start it once.
+    /// Nothing may move for a while. A cluster may be just below the limit at which balancing starts, so any growth may start it once.
+    /// After that it takes a partition that has grown by a quarter, which is no steady load. The run still has to come to rest.
     async fn rest(&self) -> Result<(), String> {
-        let mut change = self.change_at_rest().await?;
-        if change.is_some() && self.world.scenario.mode == BalanceMode::On && self.has_growth() {
+        let sizes = || self.world.ledgers.iter().map(Ledger::bytes).collect::<Vec<_>>();
+        let mut at_last_start: Option<Vec<u64>> = None;
+        while let Some(change) = self.change_at_rest().await? {
+            let has_grown = |before: Vec<u64>| {
+                sizes().into_iter().zip(before).any(|(now, before)| now >= MIB && now >= before + before / 4)
+            };
+            if self.world.scenario.mode != BalanceMode::On
+                || !at_last_start.replace(sizes()).map_or_else(|| self.has_growth(), has_grown)
+            {
+                return Err(format!("under steady load, {change}"));
+            }
             self.settle().await?;
-            change = self.change_at_rest().await?;
         }
-        change.map_or(Ok(()), |it| Err(format!("under steady load, {it}")))
+        Ok(())
     }
 
     async fn change_at_rest(&self) -> Result<Option<String>, String> {
