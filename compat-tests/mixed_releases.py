@@ -169,3 +169,28 @@ def test_balancing_waits_for_the_upgrade_and_the_commands_work_meanwhile(release
     cli(new, "topics alter t -r 3 --detach --yes")
     until("the cluster adds the replicas", lambda: cluster.in_sync("t", 3))
     assert cli(new, "consume t --until-end").stdout == "a\nb\n"
+
+
+def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    cluster = ends(Cluster("mixed-racks"))
+    for number, node in enumerate(cluster.nodes, 1):
+        node.properties["broker.rack"] = f"rack-{number}"
+        node.write_config()
+    old = cluster.node(3)
+    old.program = released
+    cluster.start()
+    if cluster.active_controller() is old:
+        old.stop()
+        cluster.start()
+    setting = "configs set --broker-defaults min.insync.racks=2"
+    assert "every node must be upgraded first" in cli(cluster.node(1), setting, status=1).stderr
+
+    def restart_as(program: Path) -> None:
+        old.stop()
+        old.program = program
+        cluster.start()
+
+    restart_as(places.OTTLA)
+    cli(cluster, setting)
+    cli(cluster, "configs delete --broker-defaults min.insync.racks")
+    restart_as(released)

@@ -30,6 +30,7 @@ groups:
           max by (job, code, runbook) (ottla_health_findings{severity="problem",
           code!~"BROKERS_DOWN|CONTROLLERS_LAGGING|CONTROLLERS_UNREACHABLE|NODE_STARTING",
           code!~"NO_ACTIVE_CONTROLLER|OFFLINE_PARTITIONS|UNDER_MIN_ISR|UNDER_REPLICATED|LOG_DIRECTORY_FAILED",
+          code!~"UNDER_MIN_RACKS|RACK_OUT_OF_SERVICE",
           code!~"MIRROR_FAILED|MIRROR_STALLED|MIRROR_SWITCH_STUCK|MIRROR_SOURCE_WRITTEN"}
           unless idelta(ottla_health_findings{severity="problem"}[5m]) > 0) > 0
         for: 1m
@@ -98,6 +99,24 @@ groups:
         annotations:
           summary: '{{ or $value "Some" }} partitions reject writes with acks=all'
           description: "See docs/runbooks/under-replicated.md."
+      - alert: UnderMinRacksPartitions
+        expr: >-
+          sum by (job) (ottla_under_min_racks_partitions) > 0
+          or on (job) 0 * (max by (job) (ottla_health_findings{code="UNDER_MIN_RACKS"}) > 0)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ or $value "Some" }} partitions reject writes with acks=all, because their ISR lacks a rack'
+          description: "See docs/runbooks/under-min-racks.md."
+      - alert: RackOutOfService
+        expr: >-
+          sum by (job) (ottla_min_racks_waived_partitions) > 0
+          or on (job) 0 * (max by (job) (ottla_health_findings{code="RACK_OUT_OF_SERVICE"}) > 0)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ or $value "Some" }} partitions acknowledge records without one of their racks'
+          description: "See docs/runbooks/rack-out-of-service.md."
       - alert: UnderReplicatedPartitions
         expr: >-
           sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0

@@ -40,6 +40,7 @@ pub const PAGES: &[(&str, &str)] = pages![
     "no-active-controller",
     "partition-offline",
     "power-loss",
+    "rack-out-of-service",
     "remote-object-corrupt",
     "remote-storage-unavailable",
     "replica-move-interrupted",
@@ -52,5 +53,6 @@ pub const PAGES: &[(&str, &str)] = pages![
     "too-many-open-files",
     "topics-at-risk",
     "two-quorums",
+    "under-min-racks",
     "under-replicated",
 ];

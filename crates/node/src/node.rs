@@ -326,11 +326,12 @@ impl Node {
             for (_, item) in crate::api::cluster::warnings::overridden_settings(&layers.load()) {
                 tracing::warn!("Configuration {item}.");
             }
+            let min_racks = leadership::static_min_racks(&setup.layers, &publisher.image())?;
             replicas.settle_doubles(&publisher.image())?;
             replicas.sort_logs_at_start(&publisher.image(), purged);
             monitoring.set_state(NodeState::Recovery);
             recover_logs(env, &logs, publisher.image(), &layers).await;
-            leadership::start(&to_brokers, &broker, begun.epoch);
+            leadership::start(&to_brokers, &broker, begun.epoch, min_racks);
             balancing::start(env, &publisher, &broker, &services);
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);

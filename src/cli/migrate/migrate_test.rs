@@ -329,6 +329,15 @@ async fn the_way_back_depends_on_the_kafka_release_and_warns_of_ottlas_settings(
 }
 
 #[tokio::test]
+async fn min_insync_racks_blocks_the_way_back_until_a_snapshot_lacks_it() {
+    let (node, level) = (StoppedNode::new(), |level| feature(crate::metadata::racks::FEATURE, level));
+    node.add_metadata(&[level(1)]);
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("MIN_INSYNC_RACKS", "above 1")]);
+    node.add_metadata(&[level(1), level(0)]);
+    assert_findings(&node.check(KAFKA_4_3, &[]).await.blockers, &[("MIN_INSYNC_RACKS", "cannot replay")]);
+}
+
+#[tokio::test]
 async fn kept_deleted_topics_block_the_way_back_until_a_snapshot_has_none() {
     let (node, level) =
         (StoppedNode::new(), |level| feature(crate::metadata::deleted_topics::FEATURE, level));

@@ -21,7 +21,7 @@ use crate::storage::DirSurvey;
 use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 15] = [
+const OTTLA_PREFIXES: [&str; 16] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -33,18 +33,20 @@ const OTTLA_PREFIXES: [&str; 15] = [
     "memory.limit.bytes",
     "metrics.consumer.lag.",
     "metrics.kafka.exporter.",
+    "min.insync.racks",
     "ssl.dynamic.config.enable",
     "remote.storage.",
     "schema.registry.",
     "topic.deletion.",
 ];
 /// The topic settings that only ottla has.
-const OTTLA_TOPIC_KEYS: [&str; 8] = [
+const OTTLA_TOPIC_KEYS: [&str; 9] = [
     "acks.all.durability",
     "balance.enable",
     "balance.leader.rack",
     "deletion.grace.ms",
     "deletion.protection.enable",
+    "min.insync.racks",
     CONTEXT,
     MODE,
     PAYLOAD,
@@ -129,6 +131,7 @@ pub(super) fn check_metadata(
     }
     check_deleted_topics(stored, report);
     check_mirroring(stored, report);
+    check_racks(stored, report);
     check_balancing(stored, report);
     if stored.is_changing_voters {
         let next_step =
@@ -176,6 +179,16 @@ fn check_mirroring(stored: &StoredMetadata, report: &mut Report) {
     } else if stored.has_mirrored {
         let message = "The metadata log has records of mirrors, and Kafka cannot replay them.";
         report.block("MIRRORING", message, WRITE_SNAPSHOT);
+    }
+}
+
+fn check_racks(stored: &StoredMetadata, report: &mut Report) {
+    if stored.image.spans_racks() {
+        let next_step = "Delete min.insync.racks from the files, the cluster and the topics.";
+        report.block("MIN_INSYNC_RACKS", "Kafka does not start while min.insync.racks is above 1.", next_step);
+    } else if stored.has_spanned_racks {
+        let message = "The metadata log has records of min.insync.racks, and Kafka cannot replay them.";
+        report.block("MIN_INSYNC_RACKS", message, WRITE_SNAPSHOT);
     }
 }
 

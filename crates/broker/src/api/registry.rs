@@ -210,6 +210,7 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::balance::CollectLoad>(),
     entry::<operations::restore_backup::AlterRestore>(),
     entry::<operations::restore_backup::RestoreLogs>(),
+    entry::<super::cluster::report_racks::ReportRacks>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -380,7 +381,7 @@ mod tests {
         for entry in PRIVATE {
             assert!(find(entry.key).is_none(), "{} is one of Kafka's", entry.key);
             let on = match entry.key {
-                ..ReplicaSynced::KEY => On::Controller,
+                ..ReplicaSynced::KEY | crate::api::cluster::report_racks::ReportRacks::KEY => On::Controller,
                 ReplicaSynced::KEY..=LocalStart::KEY
                 | operations::act_as_user::ActAsUser::KEY
                 | operations::consumer_start::ConsumerStart::KEY

@@ -14,8 +14,13 @@ use super::command::{Command, Reply};
 use super::remote;
 use super::service::{ControllerError, ControllerHandle};
 use crate::client::ToController;
+use crate::env::net::BoxFuture;
 use crate::quorum::{Leadership, Publisher, Quorum};
 use crate::schema::api::EnvelopeResponse;
+use crate::schema::messages::report_racks::ReportRacksRequest;
+
+/// A report that takes longer is outdated.
+const REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(1500);
 
 /// On whose behalf something is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +75,25 @@ impl ActiveController {
             Some(local) => local.submit_bound(command, deadline).await,
             None => Err(ControllerError::NotController(self.leadership.borrow().leader)),
         }
+    }
+
+    /// Sends a broker's report to the active controller. A failure is ignored, because the heartbeats fail too and log it.
+    #[doc(hidden)]
+    pub fn report_racks(&self, report: ReportRacksRequest) -> BoxFuture<'static, ()> {
+        let active = self.clone();
+        Box::pin(async move {
+            let _best_effort = match active.remote.as_ref().filter(|_| !active.is_local()) {
+                Some(to) => remote::report_racks(to, &report, Instant::now() + REPORT_TIMEOUT).await,
+                None => active.report_racks_here(report).await,
+            };
+        })
+    }
+
+    /// Gives a broker's report to the controller of this process.
+    #[doc(hidden)]
+    pub async fn report_racks_here(&self, report: ReportRacksRequest) -> Result<(), ControllerError> {
+        let local = self.local.as_ref().ok_or(ControllerError::NotController(None))?;
+        local.report_racks(report, Instant::now() + REPORT_TIMEOUT).await
     }
 
     /// Waits until the controller of this process, if it has one, has ended.

@@ -10,7 +10,7 @@ use crate::config::{broker, client_metrics, group, topic};
 use crate::env::Clock;
 use crate::metadata::configs::{ConfigResource, ResourceType};
 use crate::metadata::{MetadataDelta, MetadataImage, NO_LEADER, Partition};
-use crate::metadata::{balance, deleted_topics, mirrors};
+use crate::metadata::{balance, deleted_topics, mirrors, racks};
 use crate::quorum::Publisher;
 use crate::telemetry::text::{counted, id_list, shortened};
 use crate::telemetry::{Counter, Histogram};
@@ -122,9 +122,13 @@ fn log_purges(delta: &MetadataDelta, image: &MetadataImage, clock: &dyn Clock) {
 fn log_configs(delta: &MetadataDelta, image: &MetadataImage) {
     let exists = |it: &&ConfigResource| match it.kind {
         ResourceType::Topic => image.topics().get(&it.name).is_some(),
-        kind => {
-            ![balance::RESOURCE_TYPE, deleted_topics::RESOURCE_TYPE, mirrors::RESOURCE_TYPE].contains(&kind)
-        }
+        kind => ![
+            balance::RESOURCE_TYPE,
+            deleted_topics::RESOURCE_TYPE,
+            mirrors::RESOURCE_TYPE,
+            racks::RESOURCE_TYPE,
+        ]
+        .contains(&kind),
     };
     for resource in delta.configs.iter().filter(exists).take(LINES_MAX) {
         let (old, new) = (delta.before.configs().of(resource), image.configs().of(resource));

@@ -330,6 +330,11 @@ impl Liveness {
         self.news.remove(&broker);
     }
 
+    /// When this controller last received a heartbeat of the broker.
+    pub(super) fn heard_at(&self, broker: NodeId) -> Option<Ms> {
+        self.paces.get(&broker).map(|pace| pace.heard_at)
+    }
+
     /// True if the broker was heard within its session.
     pub fn has_session(&self, broker: NodeId, now: Ms) -> bool {
         self.sessions.get(&broker).is_some_and(|session| now < session.ends)

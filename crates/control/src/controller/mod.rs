@@ -16,6 +16,7 @@ pub mod liveness;
 mod mirror_events;
 mod outage;
 pub mod placement;
+mod rack_watch;
 #[cfg(any(test, feature = "sim"))]
 #[path = "registration_test.rs"]
 pub mod registration;

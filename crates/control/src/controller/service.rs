@@ -9,6 +9,7 @@
 
 mod handle;
 mod periodic;
+mod racks;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,8 +20,10 @@ use tokio::time::Instant;
 
 use crate::env::Env;
 use crate::env::clock::at_or_never;
+use crate::metadata::racks::MIN_RACKS;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::quorum::{Leadership, PROPOSAL_BYTES_MAX, ProposeError, Quorum};
+use crate::schema::messages::report_racks::ReportRacksRequest;
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng, millis};
 
@@ -33,6 +36,7 @@ use super::events::{self, ControllerStats};
 use super::gone;
 use super::liveness::{LEASE_ALONE_MS, Liveness};
 use super::outage::Outage;
+use super::rack_watch::RackWatch;
 use super::stalls::Stalls;
 use super::taken::Taken;
 use super::{AccessCommand, BoundCommand};
@@ -79,6 +83,8 @@ enum Queued {
     Access(AccessCommand),
     /// Like [`Queued::Access`].
     Bound(BoundCommand),
+    /// It changes no metadata by itself.
+    RackReport(ReportRacksRequest),
 }
 
 /// What the controller goes by.
@@ -168,6 +174,9 @@ struct Active {
     /// When the grace periods of deleted topics are checked next, if any are kept.
     next_expiry_check: Instant,
     grace_timers: periodic::GraceTimers,
+    racks: RackWatch,
+    /// When the racks are checked next, if `racks` has anything to check.
+    next_rack_check: Instant,
     stalls: Stalls,
     /// When the last command arrived.
     asked_at: Ms,
@@ -203,6 +212,7 @@ impl Active {
         }
         after.set_position(after.offset() + records.len() as i64, self.epoch);
         self.image = after;
+        self.racks.note_records(&records);
         pending.extend(records);
         Ok(())
     }
@@ -330,6 +340,8 @@ impl Controller {
             next_token_sweep,
             next_expiry_check,
             grace_timers: periodic::GraceTimers::default(),
+            racks: RackWatch::new(asked_at, self.config.rules.layers.number(MIN_RACKS)),
+            next_rack_check: next_expiry_check,
             stalls,
             asked_at,
             certain_at,
@@ -415,8 +427,9 @@ impl Controller {
             let session_ends = at_or_never(next_check);
             let rounds = active.rounds.iter().filter_map(|round| round.next);
             let next_expiry_check = active.image.has_deleted_topics().then_some(active.next_expiry_check);
-            let next_round =
-                at_or_never(rounds.chain(active.next_token_sweep).chain(next_expiry_check).min());
+            let next_rack_check = active.racks.is_busy(&active.image).then_some(active.next_rack_check);
+            let checks = [active.next_token_sweep, next_expiry_check, next_rack_check];
+            let next_round = at_or_never(rounds.chain(checks.into_iter().flatten()).min());
             let mut batch: Vec<Waiting> = Vec::new();
             // Everything that had come by this time is in the batch, or was served before.
             let mut heard_by = None;
@@ -452,6 +465,7 @@ impl Controller {
             // Where somebody always waits the timers would never have their turn, so it is looked each time what is due.
             let done = (batch.is_empty() || self.serve(active, batch).await)
                 && self.end_sessions(active, heard_by).await
+                && self.check_racks(active).await
                 && self.hold_rounds(active).await
                 && self.sweep_tokens(active).await
                 && self.expire_deleted_topics(active).await;
@@ -493,7 +507,8 @@ impl Controller {
     /// Fences brokers that were silent for a session, or did not learn for too long what was taken from them, at a time by
     /// which everything that had come was served. False as [`Controller::serve`].
     async fn end_sessions(&mut self, active: &mut Active, heard_by: Option<Ms>) -> bool {
-        let expired = heard_by.map(|at| self.expired(active, at)).unwrap_or_default();
+        let mut expired = heard_by.map(|at| self.expired(active, at)).unwrap_or_default();
+        self.await_silent_racks(active, &mut expired);
         if expired.is_empty() {
             return true;
         }
@@ -528,6 +543,10 @@ impl Controller {
                 Queued::Cluster(command) => self.decide_one(active, &command, &mut pending),
                 Queued::Access(command) => self.decide_access(active, command, &mut pending),
                 Queued::Bound(command) => self.decide_bound(active, command, &mut pending),
+                Queued::RackReport(report) => {
+                    active.racks.note_report(&active.image, report, self.monotonic_ms());
+                    Ok(Reply::Done)
+                }
             };
             self.stats.queue_time.lock().record(started - queued_at);
             self.stats.processing_time.lock().record(started.elapsed());

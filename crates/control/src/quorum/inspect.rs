@@ -9,7 +9,7 @@ use super::types::Payload;
 use super::{METADATA_LOG_DIR, QuorumError, quorum_state, snapshot};
 use crate::env::Disk;
 use crate::metadata::supported::features;
-use crate::metadata::{MetadataImage, deleted_topics, mirrors};
+use crate::metadata::{MetadataImage, deleted_topics, mirrors, racks};
 use crate::schema::metadata::MetadataRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
@@ -31,6 +31,8 @@ pub struct StoredMetadata {
     pub has_kept_deleted_topics: bool,
     /// The same for the state of mirroring.
     pub has_mirrored: bool,
+    /// The same for `min.insync.racks`.
+    pub has_spanned_racks: bool,
     pub has_torn_tail: bool,
     pub has_quorum_state: bool,
 }
@@ -60,9 +62,11 @@ impl StoredMetadata {
         }
         let mut has_kept_deleted_topics = applier.image().has_deleted_topics();
         let mut has_mirrored = applier.image().has_mirroring_state();
+        let mut has_spanned_racks = applier.image().spans_racks();
         let found = scan(disk, &dir, newest, |payload, epoch| {
             has_kept_deleted_topics |= sets_level(payload, deleted_topics::FEATURE);
             has_mirrored |= sets_level(payload, mirrors::FEATURE);
+            has_spanned_racks |= sets_level(payload, racks::FEATURE);
             applier.apply(payload, epoch).map(drop)
         })?;
         let voters = applier.voters();
@@ -76,6 +80,7 @@ impl StoredMetadata {
             is_in_transaction: applier.in_transaction(),
             has_kept_deleted_topics,
             has_mirrored,
+            has_spanned_racks,
             has_torn_tail: found.has_torn_tail,
             has_quorum_state: disk.exists(&dir.join(quorum_state::FILE_NAME)),
         }))

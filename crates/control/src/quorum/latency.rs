@@ -65,6 +65,8 @@ struct Observed {
 #[derive(Default)]
 struct PeerLatency {
     slowest: RecentMax,
+    /// Follows a faster response at once and a slower one gradually, so that it shows the distance and not a stall.
+    typical: Duration,
     /// The longest timeout that has expired recently.
     expired: RecentMax,
 }
@@ -74,7 +76,9 @@ impl Latency {
     pub(super) fn record(&self, peer: NodeId, elapsed: Duration) {
         let mut observed = self.0.lock();
         observed.latest = elapsed;
-        observed.peers.entry(peer).or_default().slowest.record(elapsed);
+        let peer = observed.peers.entry(peer).or_default();
+        peer.slowest.record(elapsed);
+        peer.typical = elapsed.min(peer.typical + elapsed / 16);
     }
 
     /// A request to `peer` got no response within `timeout`.
@@ -87,6 +91,10 @@ impl Latency {
         let mut observed = self.0.lock();
         let peer = observed.peers.entry(peer).or_default();
         (4 * peer.slowest.get()).max(2 * peer.expired.get()).clamp(TIMEOUT_MIN, TIMEOUT_MAX).max(least)
+    }
+
+    pub(super) fn typical(&self, peer: NodeId) -> Duration {
+        self.0.lock().peers.get(&peer).map(|it| it.typical).unwrap_or_default()
     }
 
     /// The most recent response time of any controller.

@@ -27,6 +27,7 @@ enum Reason {
     WriteStalled,
     ApplyStalled,
     NoLongerVoter,
+    RackIsSilent,
 }
 
 impl Quorum {
@@ -64,6 +65,13 @@ impl Quorum {
         });
     }
 
+    /// Hands over to the reachable voter with the longest round trip, which is the one that is least likely to be in the same site.
+    pub(crate) async fn hand_over_to_farthest(&self) {
+        if let Some(part) = self.voter().filter(|part| !*part.is_handing_over.borrow()) {
+            self.step_down(part, Reason::RackIsSilent, None).await;
+        }
+    }
+
     /// `logged` is the last index that the log had a tick ago.
     async fn step_down(&self, part: &VoterPart, reason: Reason, logged: Option<u64>) {
         let metrics = part.raft.metrics().borrow_watched().clone();
@@ -73,10 +81,13 @@ impl Quorum {
         let mut successors = part.successors();
         successors.retain(|id| part.is_caught_up(&metrics, *id, logged));
         // A controller that is removed or cannot write casts no vote, so the others must be a majority without it.
-        if reason != Reason::ApplyStalled
+        if matches!(reason, Reason::WriteStalled | Reason::NoLongerVoter)
             && 2 * successors.len() <= metrics.membership_config.voter_ids().count()
         {
             successors.clear();
+        }
+        if reason == Reason::RackIsSilent {
+            successors.sort_by_key(|id| std::cmp::Reverse(part.links.latency.typical(id.0)));
         }
         let why = part.describe_reason(reason);
         for next in successors.into_iter().take(SUCCESSORS_MAX) {
@@ -86,7 +97,7 @@ impl Quorum {
             if is_replaced {
                 let line = format!("Resigned as the quorum leader in favour of controller {next}: {why}");
                 match reason {
-                    Reason::NoLongerVoter => tracing::info!("{line}"),
+                    Reason::NoLongerVoter | Reason::RackIsSilent => tracing::info!("{line}"),
                     Reason::WriteStalled | Reason::ApplyStalled => tracing::warn!("{line}"),
                 }
                 return;
@@ -138,6 +149,7 @@ impl VoterPart {
                 "this controller has not applied committed metadata for {} ms",
                 self.unapplied.age().as_millis()
             ),
+            Reason::RackIsSilent => "this controller does not reach one of the racks".to_owned(),
             Reason::NoLongerVoter => "this controller was removed from the voters".to_owned(),
         }
     }

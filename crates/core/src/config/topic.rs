@@ -83,6 +83,9 @@ properties! {
     "min.cleanable.dirty.ratio", Double, Is("0.5"), Fraction(0.0, 1.0), ClusterWide;
     /// Minimum time that a record stays uncompacted.
     "min.compaction.lag.ms", Long, Is("0"), AtLeast(0), ClusterWide;
+    /// Minimum number of racks in the ISR for acks=all writes and for reads, capped at the replication factor. The controllers waive it
+    /// for a rack that is out of service.
+    "min.insync.racks", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Minimum ISR size for acks=all writes, capped at the replication factor.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Whether segment files are preallocated.
@@ -145,6 +148,7 @@ pub(crate) const BROKER_SYNONYMS: &[(&str, &[&str])] = &[
     ("message.timestamp.type", &["log.message.timestamp.type"]),
     ("min.cleanable.dirty.ratio", &["log.cleaner.min.cleanable.ratio"]),
     ("min.compaction.lag.ms", &["log.cleaner.min.compaction.lag.ms"]),
+    ("min.insync.racks", &["min.insync.racks"]),
     ("min.insync.replicas", &["min.insync.replicas"]),
     ("preallocate", &["log.preallocate"]),
     ("remote.copy.lag.bytes", &["log.remote.copy.lag.bytes"]),

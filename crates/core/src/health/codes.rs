@@ -115,6 +115,12 @@ codes! {
     UnderMinIsr = "UNDER_MIN_ISR", Problem, "under-replicated",
         "Partitions are under min.insync.replicas, and reject acks=all writes",
         "Run `ottla explain partition` for one of them.";
+    UnderMinRacks = "UNDER_MIN_RACKS", Problem, "under-min-racks",
+        "Partitions have fewer racks in their ISR than min.insync.racks, and reject acks=all writes",
+        "Run `ottla explain partition` for one of them.";
+    RackOutOfService = "RACK_OUT_OF_SERVICE", Problem, "rack-out-of-service",
+        "The controllers have waived min.insync.racks, so new records are in fewer racks than it asks for",
+        "Bring the rack or its link back. Until it has caught up, do not stop the rack that serves.";
     ConnectionLimitReached = "CONNECTION_LIMIT_REACHED", Problem, "clients-failing",
         "Brokers are at max.connections, so new clients wait or time out",
         "Raise the limit with `ottla configs set`, or stop the clients that leak connections.";

@@ -21,6 +21,7 @@ pub mod mirrors;
 pub mod pending_deletions;
 pub mod producer_ids;
 pub mod quotas;
+pub mod racks;
 pub mod scram;
 pub mod snapshot;
 pub mod supported;

@@ -5,7 +5,7 @@
 use super::brokers::FeatureRange;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
-use super::{balance, deleted_topics, mirrors};
+use super::{balance, deleted_topics, mirrors, racks};
 
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -20,9 +20,10 @@ pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.ver
 pub const BACKUP_RESTORE: &str = "ottla.restore.version";
 
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 6] = [
+pub const PRIVATE_FEATURES: [&str; 7] = [
     balance::FEATURE,
     mirrors::FEATURE,
+    racks::FEATURE,
     REASSIGNMENT_CONFIRMATION,
     BACKUP_RESTORE,
     SCHEMA_VALIDATION,

@@ -152,6 +152,10 @@ pub enum WriteBug {
     PruneMarksOnlyLastPoint,
     /// A restore makes a topic writable without its last chunk.
     RestoreSkipsLastChunk,
+    /// A leader acknowledges records in one rack without a waiver.
+    LeaderWaivesRacks,
+    /// The controller elects a replica of a rack that is still catching up.
+    ElectsReturningRack,
     /// The leader of `_schemas` decides a command before it has replayed its whole log.
     #[cfg(feature = "schema-registry")]
     RegistryWritesBeforeReplay,

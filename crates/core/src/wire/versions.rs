@@ -103,6 +103,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_062, "CollectLoad"),
     private(10_070, "AlterRestore"),
     private(10_071, "RestoreLogs"),
+    private(10_080, "ReportRacks"),
 ];
 
 macro_rules! apis {

@@ -290,6 +290,10 @@ metrics! {
         ACTIVE_CONTROLLER: Gauge "kafka_controller_kafkacontroller_activecontrollercount" [];
         /// Partitions without a leader.
         OFFLINE_PARTITIONS: Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" [];
+        /// Partitions that reject acks=all writes, because their ISR has fewer racks than min.insync.racks.
+        UNDER_MIN_RACKS: Gauge "ottla_under_min_racks_partitions" [];
+        /// Partitions that acknowledge records in fewer racks than min.insync.racks, because a rack is out of service or catching up.
+        RACKS_WAIVED: Gauge "ottla_min_racks_waived_partitions" [];
         /// Partitions whose leader is not the preferred replica.
         PREFERRED_IMBALANCE: Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" [];
         /// Topics in the cluster.

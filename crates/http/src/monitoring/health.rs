@@ -8,11 +8,13 @@ use super::{Monitor, NodeState};
 use crate::api::Broker;
 use crate::api::cluster::node_report::min_isr_of;
 use crate::config::Layers;
+use crate::metadata::racks::RackRules;
 use crate::metadata::{MetadataImage, Partition};
 use crate::schema::api::DescribeQuorumRequest;
 use crate::schema::api::describe_quorum_request::{PartitionData, TopicData};
 use crate::schema::text;
 use crate::telemetry::text::{counted, id_list};
+use crate::types::TopicName;
 use crate::types::{Ms, NodeId};
 
 /// The most partitions that a reason names.
@@ -132,13 +134,13 @@ impl Affected {
 fn classify<const N: usize>(
     image: &MetadataImage,
     layers: &Layers,
-    classify: impl Fn(&Partition, usize) -> [bool; N],
+    classify: impl Fn(&TopicName, &Partition, usize) -> [bool; N],
 ) -> [Affected; N] {
     let mut classes = std::array::from_fn(|_| Affected::default());
     for topic in image.topics().iter() {
         let min_isr = min_isr_of(image, layers, &topic.name);
         for (index, partition) in topic.iter() {
-            let applies = classify(partition, partition.effective_min_isr(min_isr));
+            let applies = classify(&topic.name, partition, partition.effective_min_isr(min_isr));
             for (class, _) in classes.iter_mut().zip(applies).filter(|(_, applies)| *applies) {
                 class.count += 1;
                 class
@@ -152,18 +154,45 @@ fn classify<const N: usize>(
 
 /// Checks what happens to the partitions if `me` leaves every ISR.
 fn partitions_without(image: &MetadataImage, layers: &Layers, me: NodeId) -> Verdict {
-    let [avoidable, unavoidable] = classify(image, layers, |partition, min_isr| {
-        let is_needed = partition.isr.contains(&me) && partition.isr.len() <= min_isr;
-        // Below the minimum ISR this broker may have the only copy of acks=1 records, and a replica without them may return first.
-        let should_wait = partition.replicas.len() > min_isr || partition.isr.len() < min_isr;
-        [is_needed && should_wait, is_needed && !should_wait]
-    });
+    let rules = RackRules::of(image);
+    let rack = image.brokers().get(me).and_then(|it| it.rack.as_deref());
+    // The controllers waive `min.insync.racks` when the last broker of a rack stops.
+    let is_last = image.brokers().unfenced().all(|it| it.id == me || it.rack.as_deref() != rack);
+    let [avoidable, unavoidable, awaited, only, waived] =
+        classify(image, layers, |topic, partition, min_isr| {
+            let is_needed = partition.isr.contains(&me) && partition.isr.len() <= min_isr;
+            // Below the minimum ISR this broker may have the only copy of acks=1 records, and a replica without them may return first.
+            let should_wait = partition.replicas.len() > min_isr || partition.isr.len() < min_isr;
+            let rule = rules
+                .rule(topic, partition)
+                .filter(|rule| !rule.allows_shrink(&partition.isr, |it| it != me));
+            let has_peer = rule
+                .as_ref()
+                .zip(rack)
+                .map(|(rule, rack)| partition.replicas.iter().any(|it| *it != me && rule.is_in(*it, rack)));
+            [
+                is_needed && should_wait,
+                is_needed && !should_wait,
+                has_peer == Some(true),
+                has_peer == Some(false) && !is_last,
+                has_peer == Some(false) && is_last,
+            ]
+        });
+    let reasons = [
+        avoidable.reason("min_isr", "Would fall below min.insync.replicas"),
+        awaited.reason("min_racks", "Would fall below min.insync.racks"),
+    ];
+    let warnings = [
+        unavoidable.reason("no_spare_replica", "Need every replica, so any restart interrupts them"),
+        only.reason(
+            "no_spare_replica_in_rack",
+            "Need this rack and have no other replica in it, so a restart interrupts them",
+        ),
+        waived.reason("last_broker_of_rack", "Will acknowledge records without this rack"),
+    ];
     Verdict {
-        reasons: avoidable.reason("min_isr", "Would fall below min.insync.replicas").into_iter().collect(),
-        warnings: unavoidable
-            .reason("no_spare_replica", "Need every replica, so any restart interrupts them")
-            .into_iter()
-            .collect(),
+        reasons: reasons.into_iter().flatten().collect(),
+        warnings: warnings.into_iter().flatten().collect(),
     }
 }
 

@@ -34,6 +34,7 @@ use super::tiering::{TieredPartition, topic_tiering};
 use crate::config::remote_storage::TopicTiering;
 use crate::config::schema_validation::SchemaValidation;
 use crate::health::Code;
+use crate::metadata::racks::{self, RackRules};
 use crate::metadata::topics::directory;
 use crate::metadata::{
     ConfigResource, MetadataDelta, MetadataImage, Partition as Registration, ResourceType, Topic,
@@ -80,6 +81,7 @@ impl ReplicaManager {
         if !delta.brokers.is_empty() {
             self.shared.brokers.store(Arc::new(image.brokers().clone()));
         }
+        self.store_rack_rules(image, delta);
         self.shared.predecessors.note(self.node_id, image, delta);
         applied.late_opens.retain(|(id, _), _| !delta.topics_deleted.contains_key(id));
         if !delta.topics_deleted.is_empty() {
@@ -107,6 +109,7 @@ impl ReplicaManager {
             });
         }
         self.update_settings(image, delta);
+        self.update_waivers(delta);
         self.log_role_changes(image, delta);
         drop(applied);
         self.changes.wait_briefly(|dir| self.shared.dirs[dir].is_hung());
@@ -685,6 +688,7 @@ impl ReplicaManager {
             for partition in topic.iter() {
                 let settings = settings.clone();
                 self.update(partition, false, move |_, partition| {
+                    partition.update_rack_rule();
                     partition.set_settings(settings);
                     TieredPartition::new(partition).apply_tiering(tiering);
                 });
@@ -708,6 +712,28 @@ impl ReplicaManager {
                         partition.set_settings(PartitionSettings { min_insync_replicas, ..old });
                     }
                 });
+            }
+        }
+    }
+
+    /// Sets `min.insync.racks` of this broker's file. To be called before any metadata is applied.
+    #[doc(hidden)]
+    pub fn set_static_min_racks(&self, min_racks: usize) {
+        self.shared.static_min_racks.store(min_racks, Ordering::Release);
+    }
+
+    /// Precedes the changes of partitions, so that no leader applies a waiver that has ended to an ISR that has shrunk since.
+    fn store_rack_rules(&self, image: &MetadataImage, delta: &MetadataDelta) {
+        if !delta.brokers.is_empty() || !delta.configs.is_empty() {
+            let min_racks = self.shared.static_min_racks.load(Ordering::Acquire);
+            self.shared.racks.store(Arc::new(RackRules::with_static_default(image, min_racks)));
+        }
+    }
+
+    fn update_waivers(&self, delta: &MetadataDelta) {
+        if delta.configs.iter().any(|it| it.kind == racks::RESOURCE_TYPE) {
+            for partition in self.topics().iter().flat_map(|topic| topic.iter()) {
+                self.update(partition, false, |_, partition| partition.update_rack_rule());
             }
         }
     }

@@ -3,7 +3,7 @@
 mod dir_work;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
@@ -32,6 +32,7 @@ use super::throttle::Throttles;
 use super::tiering::{RemoteRead, Tiering};
 use crate::env::{Env, Tasks};
 use crate::metadata::Brokers;
+use crate::metadata::racks::RackRules;
 use crate::storage::dir::LogDir;
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
 
@@ -112,6 +113,10 @@ pub(super) struct Shared {
     pub(super) assignments: Arc<Assignments>,
     /// Who is registered, and whether it may lead.
     pub(super) brokers: ArcSwap<Brokers>,
+    /// As of the last image, which may be newer than a partition's role.
+    pub(super) racks: ArcSwap<RackRules>,
+    /// `min.insync.racks` of this broker's file.
+    pub(super) static_min_racks: AtomicUsize,
     /// For how long this broker may act as a leader.
     pub(super) lease: Lease,
     /// Who may lead on what this broker leads by now.
@@ -156,6 +161,8 @@ impl Shared {
             isr_changes: Arc::default(),
             assignments: Arc::default(),
             brokers: ArcSwap::from_pointee(Brokers::default()),
+            racks: ArcSwap::default(),
+            static_min_racks: AtomicUsize::new(1),
             lease: Lease::unlimited_on(Arc::clone(&env.clock)),
             predecessors: Predecessors::default(),
             throttles: Throttles::default(),

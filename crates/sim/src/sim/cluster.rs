@@ -27,6 +27,8 @@ pub mod planned_work;
 #[cfg(feature = "schema-registry")]
 pub mod schema_registry;
 pub(super) mod security;
+#[doc(hidden)]
+pub mod sites;
 mod sizes;
 pub(super) mod tiering;
 mod voter_change;

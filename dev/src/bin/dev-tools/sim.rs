@@ -50,6 +50,12 @@ pub(crate) struct Args {
     /// Runs a cluster whose backups are taken under faults, and restores them
     #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "planned", "balance", "bug"])]
     backup: bool,
+    /// Runs two sites and a witness, which lose a site or the link
+    #[arg(long, conflicts_with_all = ["sabotage", "few_kinds", "cluster", "mirror", "registry", "planned", "balance", "backup", "bug"])]
+    sites: bool,
+    /// Plants a bug in the waiver of min.insync.racks
+    #[arg(long, requires = "sites", value_parser = |name: &str| named(&cluster::sites::RACK_BUGS, name))]
+    rack_bug: Option<backup::WriteBug>,
     /// Plants a bug in the backup, the prune or the restore
     #[arg(long, requires = "backup", value_parser = |name: &str| named(&backup::BUGS, name))]
     backup_bug: Option<backup::WriteBug>,
@@ -117,7 +123,7 @@ pub(crate) fn run(args: &Args) -> bool {
         let filter = tracing_subscriber::EnvFilter::new(format!("{level},openraft={}", args.raft_log));
         tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().with_env_filter(filter).init();
     }
-    args.stream_bug.into_iter().for_each(backup::WriteBug::plant);
+    args.stream_bug.or(args.rack_bug).into_iter().for_each(backup::WriteBug::plant);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let first = args.seed.unwrap_or(now.as_secs() * 1000);
     let runs = args.runs.unwrap_or(match (args.minutes, args.seed) {
@@ -157,6 +163,8 @@ pub(crate) fn run(args: &Args) -> bool {
             shown = format!("planned work seed {seed}");
         } else if args.balance {
             shown = format!("balance seed {seed}");
+        } else if args.sites {
+            shown = format!("sites seed {seed}");
         } else if args.backup {
             shown = format!("backup seed {seed}");
         }
@@ -172,6 +180,7 @@ pub(crate) fn run(args: &Args) -> bool {
             None if args.registry => cluster::schema_registry::run(seed),
             None if args.planned => cluster::planned_work::run(seed),
             None if args.balance => cluster::balance::run(seed),
+            None if args.sites => cluster::sites::run(seed),
             None if args.backup => {
                 args.backup_bug.into_iter().for_each(backup::WriteBug::plant);
                 backup::run(seed)
@@ -208,6 +217,10 @@ pub(crate) fn run(args: &Args) -> bool {
                 true => format!("cargo dev sim --registry --seed {seed}"),
                 false if args.planned => format!("cargo dev sim --planned --seed {seed}"),
                 false if args.balance => format!("cargo dev sim --balance --seed {seed}"),
+                false if args.sites => {
+                    let bug = args.rack_bug.map(|bug| format!(" --rack-bug {bug:?}")).unwrap_or_default();
+                    format!("cargo dev sim --sites --seed {seed}{bug}")
+                }
                 false if args.backup => {
                     let bug = args.backup_bug.map(|bug| format!(" --backup-bug {bug:?}")).unwrap_or_default();
                     format!("cargo dev sim --backup --seed {seed}{bug}")

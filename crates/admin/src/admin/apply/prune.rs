@@ -44,7 +44,7 @@ pub(super) fn is_guard(key: &str, value: &str) -> bool {
     match topic_key(key).unwrap_or(key) {
         "deletion.protection.enable" | "remote.storage.enable" => is("true"),
         "deletion.grace.ms" => !is("0"),
-        "min.insync.replicas" => !is("1"),
+        "min.insync.replicas" | "min.insync.racks" => !is("1"),
         "acks.all.durability" => is("fsync"),
         "flush.messages" => is("1"),
         "unclean.leader.election.enable" | "remote.log.delete.on.disable" | "balance.enable" => is("false"),

@@ -1,11 +1,14 @@
 //! Decides the settings of a restored topic.
 
+use std::collections::BTreeSet;
+
 use super::cluster::retrying;
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigKind};
 use crate::admin::throttles::is_throttle;
 use crate::backup::format::TopicPoint;
 use crate::config::{Layers, Props, topic};
+use crate::metadata::racks::MIN_RACKS;
 use crate::types::{CollectBTree, Ms};
 
 pub(super) const RETENTION: &str = "retention.ms";
@@ -17,6 +20,8 @@ const TIERING: &str = "remote.storage.enable";
 pub(super) struct Defaults {
     values: Props,
     has_tiering: bool,
+    /// The values of `broker.rack`.
+    racks: BTreeSet<String>,
 }
 
 impl Defaults {
@@ -31,13 +36,18 @@ impl Defaults {
                 return Defaults::default();
             };
             let has_tiering = configs::value(&entries, "remote.log.storage.system.enable") == Some("true");
+            let mut racks = common.as_ref().map(|it| it.racks.clone()).unwrap_or_default();
+            racks.extend(configs::value(&entries, "broker.rack").map(str::to_owned));
             let set = entries.into_iter().filter(|it| it.source != "DEFAULT_CONFIG");
             let layers = Layers::new(set.filter_map(|it| Some((it.key, it.value?))).collect_btree());
             let entries = layers.topic_entries(&Props::new()).into_iter();
             let mut values: Props = entries.filter_map(|it| Some((it.name, it.value?))).collect_btree();
             values.retain(|key, value| common.as_ref().is_none_or(|it| it.values.get(key) == Some(value)));
-            common =
-                Some(Defaults { values, has_tiering: has_tiering && common.is_none_or(|it| it.has_tiering) });
+            common = Some(Defaults {
+                values,
+                racks,
+                has_tiering: has_tiering && common.is_none_or(|it| it.has_tiering),
+            });
         }
         common.unwrap_or_default()
     }
@@ -56,6 +66,12 @@ impl Defaults {
         settings.retain(|key, value| {
             let why = match check(key, value) {
                 Err(why) => why,
+                Ok(())
+                    if key == MIN_RACKS
+                        && value.trim().parse().is_ok_and(|it: usize| it > self.racks.len()) =>
+                {
+                    "the cluster has fewer racks"
+                }
                 Ok(()) if is_throttle(key) => "it names the brokers of the old cluster",
                 Ok(())
                     if key == TIERING && value.trim().eq_ignore_ascii_case("true") && !self.has_tiering =>
@@ -107,6 +123,7 @@ mod tests {
                 ("leader.replication.throttled.replicas", "0:1"),
                 ("message.format.version", "2.8"),
                 (MIN_ISR, "3"),
+                (MIN_RACKS, "2"),
                 (TIERING, "true"),
                 ("segment.bytes", "14"),
                 ("segment.ms", "5"),
@@ -116,12 +133,12 @@ mod tests {
         };
         let defaults = Defaults {
             values: props(&[("cleanup.policy", "delete"), (RETENTION, "60")]),
-            has_tiering: false,
+            ..Defaults::default()
         };
         let mut notices = Vec::new();
         let settings = defaults.settings_of(&stored, 2, &mut |it| notices.push(it));
         assert_eq!(settings, props(&[(MIN_ISR, "2"), (RETENTION, "900"), ("segment.ms", "5")]));
-        assert_eq!(notices.len(), 5, "{notices:?}");
+        assert_eq!(notices.len(), 6, "{notices:?}");
         assert_eq!(defaults.retention_ms(&settings), Some(900));
         assert_eq!(defaults.retention_ms(&props(&[("cleanup.policy", "compact")])), None);
         // If the defaults are unknown, none of them may apply.

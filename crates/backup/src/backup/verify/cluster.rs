@@ -162,7 +162,7 @@ fn compare_settings(topic: &TopicPoint, entries: &[ConfigEntry], result: &mut Co
 
 /// True for a setting that depends on the brokers of a cluster, or whose stored value ottla rejects. A restore changes or omits it.
 fn is_cluster_specific(key: &str, stored: Option<&str>) -> bool {
-    key == "min.insync.replicas"
+    key.starts_with("min.insync.")
         || key.starts_with("remote.")
         || is_throttle(key)
         || topic::property(key).zip(stored).is_some_and(|(property, value)| property.parse(value).is_err())

@@ -470,4 +470,5 @@ pub(super) const RULES: &[AccessRule] = &[
         messages::restore::RestoreLogsRequest::KEY,
         &[check(Alter, Cluster, Whole), check(Write, Topic, Each)],
     ),
+    nodes_only!(messages::report_racks::ReportRacksRequest),
 ];

@@ -25,6 +25,7 @@ pub mod peer_access;
 mod raft;
 mod raft_voters;
 mod remove_raft_voter;
+pub(crate) mod report_racks;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;

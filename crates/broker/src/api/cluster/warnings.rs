@@ -1,6 +1,7 @@
 //! Warns of what will become an outage.
 
 pub(super) mod clocks;
+mod min_racks;
 mod peers;
 mod placement;
 mod racks;
@@ -34,9 +35,9 @@ pub(super) fn add_own(notices: &mut Conditions, broker: &Broker, services: &Serv
 /// The warnings about the whole cluster. Takes at most 2 s, besides a scan of the metadata.
 pub async fn of_cluster(broker: &Broker) -> NodeReport {
     let (image, layers) = (broker.image(), broker.layers.load_full());
-    let scan = broker
-        .tasks
-        .run_blocking(move || [placement::check(&image, &layers), racks::check(&image, &layers)].concat());
+    let scan = broker.tasks.run_blocking(move || {
+        [placement::check, min_racks::check, racks::check].map(|check| check(&image, &layers)).concat()
+    });
     let (began, others) = (Instant::now(), peers::other_brokers(broker));
     let deadline = began + TIMEOUT;
     let (placement, reports, active_controller, controller_clocks) = join4(

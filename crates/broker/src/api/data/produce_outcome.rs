@@ -95,11 +95,9 @@ fn cause(partition: &Arc<Partition>, error: ErrorCode, response: &PartitionProdu
     let isr = || id_list(&partition.is_responsive().then(|| partition.isr()).flatten().unwrap_or_default());
     match (error, &response.error_message) {
         (ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend, _) => {
-            format!(
-                "the ISR is {} and min.insync.replicas is {}",
-                isr(),
-                partition.settings().min_insync_replicas
-            )
+            let min_isr = partition.settings().min_insync_replicas;
+            let racks = partition.is_responsive().then(|| partition.missing_racks()).flatten();
+            racks.unwrap_or_else(|| format!("the ISR is {} and min.insync.replicas is {min_isr}", isr()))
         }
         (ErrorCode::RequestTimedOut, None) if !partition.is_responsive() => {
             "the log directory does not respond".to_owned()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::config::internal_topics::INTERNAL_TOPICS;
 use crate::metadata::features::METADATA_VERSION;
+use crate::metadata::racks::RackPhase;
 use crate::metadata::snapshot::{broker_record, controller_record};
 use crate::metadata::topics::directory;
 use crate::metadata::versions::CONTROLLER_UNREGISTRATION;
@@ -193,7 +194,9 @@ pub(super) fn unregister(facts: &Facts<'_>, id: NodeId) -> Result<Decision, ApiE
 
 pub(super) fn heartbeat(facts: &Facts<'_>, beat: &BrokerHeartbeat) -> Result<Decision, ApiError> {
     let broker = facts.broker_in_epoch(beat.id, beat.epoch)?;
-    let lease_ms = facts.live.lease_ms(beat.id, beat.current_offset, facts.monotonic_ms);
+    let is_out_of_service = facts.image.rack_phase_of(beat.id) == Some(RackPhase::OutOfService);
+    let lease_ms =
+        if is_out_of_service { 0 } else { facts.live.lease_ms(beat.id, beat.current_offset, facts.monotonic_ms) };
     let mut is_fenced = broker.fenced;
     let mut should_shut_down = false;
     let mut records = directories::news(facts, broker, &beat.dirs);
@@ -227,6 +230,7 @@ pub(super) fn heartbeat(facts: &Facts<'_>, beat: &BrokerHeartbeat) -> Result<Dec
         is_fenced = true;
     } else if !want_fence
         && broker.fenced
+        && !is_out_of_service
         // Who shuts down comes back in another epoch. Anything else is an old word that comes late.
         && !broker.in_controlled_shutdown
         && knows_the_news(facts, beat)

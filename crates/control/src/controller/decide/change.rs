@@ -20,12 +20,13 @@ use crate::config::Layers;
 use crate::config::internal_topics::{INTERNAL_TOPICS, is_always_false};
 use crate::config::property::Value;
 use crate::config::topic::property;
+use crate::metadata::racks::{RackPhase, RackRules};
 use crate::metadata::supported::REASSIGNMENT_CONFIRMATION;
 use crate::metadata::topics::effective_min_isr;
 use crate::metadata::versions::LOG_DIRS;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition, Topic};
 use crate::schema::metadata::PartitionChangeRecord;
-use crate::types::{Bug, NodeId, PartitionIndex, TopicId};
+use crate::types::{Bug, NodeId, PartitionIndex, TopicId, WriteBug};
 
 use super::{Facts, elr};
 
@@ -63,6 +64,7 @@ pub(super) struct Electorate<'a> {
     elr: bool,
     level: i16,
     layers: OnceCell<Layers>,
+    racks: OnceCell<RackRules>,
     /// The rules of the topic that was looked at last.
     rules: Cell<Option<TopicRules>>,
 }
@@ -87,6 +89,7 @@ impl<'a> Electorate<'a> {
             elr: features.level(elr::FEATURE) >= 1,
             level: features.metadata_version(),
             layers: OnceCell::new(),
+            racks: OnceCell::new(),
             rules: Cell::new(None),
         }
     }
@@ -124,6 +127,17 @@ impl<'a> Electorate<'a> {
     /// The topic's `min.insync.replicas`.
     pub(super) fn min_isr(&self, topic: &Topic) -> usize {
         self.rules(topic).min_isr
+    }
+
+    pub(super) fn racks(&self) -> &RackRules {
+        self.racks.get_or_init(|| RackRules::of(self.facts.image))
+    }
+
+    /// False if the partition's ISR would lose a rack that `min.insync.racks` needs by becoming `isr`.
+    pub(super) fn keeps_racks(&self, topic: &Topic, partition: &Partition, isr: &[NodeId]) -> bool {
+        let rule = self.racks().rule(&topic.name, partition);
+        let both: Vec<NodeId> = partition.isr.iter().chain(isr).copied().collect();
+        rule.is_none_or(|rule| rule.allows_shrink(&both, |node| isr.contains(&node)))
     }
 
     /// A change of a partition that changes nothing yet.
@@ -337,7 +351,8 @@ impl Change<'_> {
         let is_in_sync = |node: &NodeId| isr.contains(node);
         let are_new_in_sync = replicas.iter().filter(|node| self.adding.contains(node)).all(is_in_sync);
         let had = self.replicas.iter().filter(|node| !self.adding.contains(node)).count();
-        let may_lack_some = replicas.len() >= had && self.is_enough(isr.len(), replicas.len());
+        let may_lack_some = replicas.len() >= had && self.is_enough(isr.len(), replicas.len())
+            && self.electorate.keeps_racks(self.topic, self.before, &isr);
         let is_done = are_new_in_sync && (may_lack_some || replicas.iter().all(is_in_sync));
         (is_done && !isr.is_empty()).then_some((isr, replicas))
     }
@@ -384,7 +399,10 @@ impl Change<'_> {
         let is_safe = |node: NodeId| {
             let has_all = self.isr.contains(&node)
                 || (self.isr.is_empty() && elr.contains(&node) && !self.must_await_last_leader(node, elr));
-            (has_all || Bug::ElectsOutOfSync.is_planted()) && may_lead(node)
+            let is_misjudged = Bug::ElectsOutOfSync.is_planted()
+                || (WriteBug::ElectsReturningRack.is_planted()
+                    && self.electorate.facts.image.rack_phase_of(node) == Some(RackPhase::CatchingUp));
+            (has_all || is_misjudged) && may_lead(node)
         };
         let preferred = self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
         // Only a leader that stays can confirm the reassignment.

@@ -243,6 +243,7 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
     if kind == Resource::Topic {
         check_schema_validation(facts, &current, values)?;
     }
+    super::racks::check_setting(facts, resource, &current, values)?;
     deletion::check_settings(facts, &current, values)
 }
 

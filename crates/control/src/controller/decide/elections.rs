@@ -128,7 +128,10 @@ fn hold(
 pub(super) fn balance(facts: &Facts<'_>) -> Decision {
     run_where(facts, Election::Preferred, |_, partition| {
         let preferred = partition.preferred_leader();
-        partition.leader != preferred && (partition.isr.contains(&preferred) || partition.isr.is_empty())
+        partition.leader != preferred
+            && (partition.isr.contains(&preferred) || partition.isr.is_empty())
+            // A flapping link would move the leaders back and forth.
+            && facts.image.rack_phase_of(preferred).is_none()
     })
 }
 

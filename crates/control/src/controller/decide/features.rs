@@ -68,6 +68,9 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     if name == deleted_topics::FEATURE {
         return invalid("The controller sets this level while deleted topics are kept.".to_owned());
     }
+    if name == crate::metadata::racks::FEATURE {
+        return invalid("The controller sets this level while min.insync.racks is above 1.".to_owned());
+    }
     if name == mirrors::FEATURE {
         return invalid(
             "The first mirror or restore of a backup raises this level, and `ottla mirror purge` lowers it."

@@ -195,7 +195,8 @@ fn alter_one(
             // Or it would be in sync, and yet not able to lead.
             && partition.directory_of(*id).is_some_and(|dir| electorate.is_online(*id, dir))
     });
-    if !eligible {
+    // A leader must not waive `min.insync.racks` by itself. A replica whose records are at risk leaves even if writes stop then.
+    if !eligible || ((!leaves || is_intact) && !electorate.keeps_racks(topic, partition, &isr)) {
         return Err(ErrorCode::IneligibleReplica);
     }
     let mut after = electorate.change(topic, change.partition, partition);

@@ -60,6 +60,7 @@ pub(super) fn alter_one(
         None => cancel(electorate, topic, index, partition),
         Some(target) => {
             check_manual(facts, target, &partition.replicas, None)?;
+            super::racks::check_target(electorate.racks(), topic, (&partition.replicas, &partition.adding), target)?;
             if !may_change_factor {
                 check_factor(partition, target)?;
             }

@@ -22,6 +22,7 @@ use super::service::ControllerError;
 use crate::client::{CallError, Terms, ToController};
 use crate::env::net::BoxFuture;
 use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
+use crate::schema::messages::report_racks::ReportRacksRequest;
 use crate::schema::text;
 use crate::types::{ErrorCode, Offset};
 
@@ -175,6 +176,16 @@ async fn plain<R: Request>(
 ) -> Result<R::Response, ControllerError> {
     let is_elsewhere = |response: &R::Response| error_code(response) == ErrorCode::NotController.code();
     to.call(version, request, terms, is_elsewhere, deadline).await.map_err(of_call)
+}
+
+pub(super) async fn report_racks(
+    to: &ToController,
+    report: &ReportRacksRequest,
+    deadline: Instant,
+) -> Result<(), ControllerError> {
+    let terms = Terms { lane: "racks", ..HEARTBEATS };
+    let response = plain(to, 0, report, terms, |it| it.error_code, deadline).await?;
+    Ok(outcome(response.error_code, None)?)
 }
 
 /// Sends what a client asks for, or the broker in a client's manner. Gives the answer and where the controller's metadata

@@ -13,6 +13,7 @@ use super::{Queued, Waiting};
 use crate::controller::command::{ApiError, Command, Reply};
 use crate::controller::events::ControllerStats;
 use crate::controller::{AccessCommand, BoundCommand};
+use crate::schema::messages::report_racks::ReportRacksRequest;
 use crate::types::{ErrorCode, NodeId};
 
 /// Why a command was not done.
@@ -116,6 +117,14 @@ impl ControllerHandle {
         deadline: Instant,
     ) -> Result<(), ControllerError> {
         self.enqueue(Queued::Bound(command), deadline).await.map(|_done| ())
+    }
+
+    pub(crate) async fn report_racks(
+        &self,
+        report: ReportRacksRequest,
+        deadline: Instant,
+    ) -> Result<(), ControllerError> {
+        self.enqueue(Queued::RackReport(report), deadline).await.map(|_done| ())
     }
 
     async fn enqueue(&self, command: Queued, deadline: Instant) -> Result<Reply, ControllerError> {

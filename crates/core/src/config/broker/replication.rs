@@ -29,6 +29,9 @@ properties! {
     "fetch.purgatory.purge.interval.requests", Int, Is("1000"), Any, ReadOnly, ignored: PURGATORY;
     /// How often the controller checks the leader balance.
     "leader.imbalance.check.interval.seconds", Long, Is("300"), AtLeast(1), ReadOnly;
+    /// Minimum number of racks in the ISR for acks=all writes and for reads, also of the internal topics. A file's value above 1 becomes
+    /// the cluster-wide dynamic value, unless there is one.
+    "min.insync.racks", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Minimum ISR size for acks=all writes, capped at the replication factor. With eligible leader replicas, the file's value
     /// counts only at the cluster's first start.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;

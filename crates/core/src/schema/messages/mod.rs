@@ -29,6 +29,7 @@ pub mod read_share_group_state_summary_request;
 pub mod read_share_group_state_summary_response;
 pub mod remote_log;
 pub mod replica_synced;
+pub mod report_racks;
 pub mod share_acknowledge_request;
 pub mod share_acknowledge_response;
 pub mod share_fetch_request;

@@ -143,6 +143,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10062 => &messages::balance::CollectLoadRequest::LAYOUT,
         10070 => &messages::restore::AlterRestoreRequest::LAYOUT,
         10071 => &messages::restore::RestoreLogsRequest::LAYOUT,
+        10080 => &messages::report_racks::ReportRacksRequest::LAYOUT,
         _ => return None,
     })
 }

@@ -134,6 +134,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10051 => &messages::schema_registry::SchemaLogResponse::LAYOUT,
         10062 => &messages::balance::CollectLoadResponse::LAYOUT,
         10071 => &messages::restore::RestoreLogsResponse::LAYOUT,
+        10080 => &messages::report_racks::ReportRacksResponse::LAYOUT,
         _ => return None,
     })
 }

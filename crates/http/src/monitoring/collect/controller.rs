@@ -3,12 +3,14 @@
 use std::fmt;
 
 use crate::controller::ControllerStats;
+use crate::metadata::racks::{RackRule, RackRules};
 use crate::metadata::{NO_LEADER, Partition};
 use crate::monitoring::catalog::{self as metric, Metric};
 use crate::monitoring::exposition::Exposition;
 use crate::monitoring::exposition::Label::{Foreign, Number, Text};
 use crate::monitoring::health::is_under_replicated;
 use crate::monitoring::snapshot::Snapshot;
+use crate::types::NodeId;
 
 pub(super) fn write(snapshot: &Snapshot, out: &mut Exposition<'_>) -> fmt::Result {
     write_quorum(snapshot, out)?;
@@ -57,7 +59,14 @@ fn write_controller(snapshot: &Snapshot, stats: &ControllerStats, out: &mut Expo
         let topics = topics.iter().filter(|_| snapshot.is_active_controller);
         topics.flat_map(|topic| &topic.partitions).filter(|partition| applies(partition)).count()
     };
+    let rules = RackRules::of(&snapshot.image);
+    let by_racks = |applies: fn(&RackRule, &[NodeId]) -> bool| {
+        let spanning = rules.partitions(&snapshot.image).take_while(|_| snapshot.is_active_controller);
+        spanning.filter(|(_, it, rule)| it.leader != NO_LEADER && applies(rule, &it.isr)).count()
+    };
     for (metric, value) in [
+        (metric::UNDER_MIN_RACKS, by_racks(|rule, isr| !rule.is_met(isr))),
+        (metric::RACKS_WAIVED, by_racks(RackRule::is_waived)),
         (metric::ACTIVE_CONTROLLER, 1),
         (metric::OFFLINE_PARTITIONS, partitions(|it| it.leader == NO_LEADER)),
         (metric::PREFERRED_IMBALANCE, partitions(|it| it.leader != it.preferred_leader())),

@@ -9,6 +9,7 @@ mod links;
 mod mirror;
 mod planned_work;
 mod schema_registry;
+mod sites;
 mod storage;
 mod tiering;
 

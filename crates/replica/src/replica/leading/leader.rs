@@ -14,6 +14,7 @@
 //! as high watermark; a follower that has not fetched in this epoch counts nothing.
 
 use crate::config::topic::Durability;
+use crate::metadata::racks::RackRule;
 use crate::metadata::topics::effective_min_isr;
 use crate::metadata::{Brokers, Partition as Registration};
 use crate::types::{BrokerEpoch, Bug, ErrorCode, LeaderEpoch, Ms, NodeId, Offset};
@@ -290,6 +291,8 @@ pub struct Leader {
     may_have_elr: bool,
     isr: Isr,
     followers: Box<[Follower]>,
+    /// `None` unless `min.insync.racks` applies.
+    racks: Option<Box<RackRule>>,
 }
 
 impl Leader {
@@ -309,7 +312,32 @@ impl Leader {
             may_have_elr: !registration.elr.is_empty(),
             isr: Isr::Committed(registration.isr.clone()),
             followers: followers.collect(),
+            racks: None,
         }
+    }
+
+    pub(in crate::replica) fn set_rack_rule(&mut self, rule: Option<RackRule>) {
+        self.racks = rule.map(Box::new);
+    }
+
+    /// The rule that the ISR does not meet, if any.
+    pub(in crate::replica) fn unmet_rack_rule(&self) -> Option<&RackRule> {
+        self.racks.as_deref().filter(|rule| !rule.is_met(self.isr.committed()))
+    }
+
+    /// The ISR without `leaving`, except for the last member of each rack that `min.insync.racks` needs. Only the controller may give
+    /// such a rack up, and until then its member holds the high watermark, so that it can take over. The furthest behind leave first.
+    fn isr_without(&self, leaving: impl Fn(&Follower) -> bool) -> Box<[NodeId]> {
+        let mut staying = self.isr.committed().to_vec();
+        let mut leaving: Vec<&Follower> = self.followers.iter().filter(|it| leaving(it)).collect();
+        leaving.sort_by_key(|it| it.log_end);
+        for follower in leaving {
+            let stays = |node| node != follower.node;
+            if self.racks.as_ref().is_none_or(|rule| rule.allows_shrink(&staying, stays)) {
+                staying.retain(|node| stays(*node));
+            }
+        }
+        staying.into()
     }
 
     /// Takes in what the metadata says, in the same leader epoch. What is older than what the leader knows by an answer of
@@ -399,7 +427,7 @@ impl Leader {
 
     /// Whether an acks=all append may be made: `NOT_ENOUGH_REPLICAS` if too few are in sync for sure.
     pub fn check_before_append(&self, rules: &Rules) -> Result<(), ErrorCode> {
-        let enough = self.isr.committed().len() >= self.effective_min_isr(rules);
+        let enough = self.isr.committed().len() >= self.effective_min_isr(rules) && self.unmet_rack_rule().is_none();
         if enough { Ok(()) } else { Err(ErrorCode::NotEnoughReplicas) }
     }
 
@@ -604,12 +632,7 @@ impl Leader {
         now: Ms,
     ) -> Option<Proposal> {
         let Isr::Committed(committed) = &self.isr else { return None };
-        let stays = |node: &NodeId| match self.followers.iter().find(|f| f.node == *node) {
-            Some(follower) => follower.is_caught_up(log_end, rules, now),
-            // This broker itself, or one that a reassignment has taken away: the controller's affair.
-            None => true,
-        };
-        let staying: Box<[NodeId]> = committed.iter().copied().filter(stays).collect();
+        let staying = self.isr_without(|follower| !follower.is_caught_up(log_end, rules, now));
         if staying.len() == committed.len() {
             return None;
         }
@@ -629,18 +652,9 @@ impl Leader {
             follower.is_unreachable = true;
         }
         let Isr::Committed(committed) = &self.isr else { return None };
-        let leaves = |it: &Follower| {
-            unreachable.contains(&it.node)
-                && committed.contains(&it.node)
-                && it.counted(rules.durability) < log_end
-        };
-        let leaving: Vec<NodeId> = self.followers.iter().filter(|it| leaves(it)).map(|it| it.node).collect();
-        if leaving.is_empty() {
-            return None;
-        }
-        let staying: Box<[NodeId]> =
-            committed.iter().copied().filter(|node| !leaving.contains(node)).collect();
-        if staying.len() < self.effective_min_isr(rules) {
+        let staying =
+            self.isr_without(|it| unreachable.contains(&it.node) && it.counted(rules.durability) < log_end);
+        if staying.len() == committed.len() || staying.len() < self.effective_min_isr(rules) {
             return None;
         }
         Some(self.begin_shrink(staying, own_epoch))

@@ -8,6 +8,7 @@
 //! - `probes` collects `confirmations` from other brokers, which stand in for an expired lease. `cut_off` handles having neither.
 //!   `probe_schedule` decides which brokers are probed.
 //! - `unreachable`: shrinks ISRs early when a follower can reach the controller but not this broker.
+//! - `rack_probes`: tells the controller which other racks this broker reaches.
 //! - `hung_disk`: hands partitions over when their log directory hangs. `hung_calls` judges its single disk calls.
 //! - `slow_disk`: leaves the ISRs while `sync_pace` finds a log directory slow and `sync_latencies` finds other replicas faster.
 //! - `hang_notices`: notifies other brokers of such a hang, for the diagnosis.
@@ -28,6 +29,7 @@ pub(super) mod lease;
 pub(super) mod predecessors;
 mod probe_schedule;
 pub(super) mod probes;
+mod rack_probes;
 pub(super) mod session_shards;
 mod slow_disk;
 pub(super) mod sync_latencies;

@@ -95,7 +95,9 @@ impl SlowDiskWatch {
             let (topic_id, index) = partition.key();
             let registration = image.topics().partition_by_id(topic_id, index)?;
             let min_isr = registration.effective_min_isr(partition.load_settings().min_insync_replicas);
+            let rule = replicas.shared.racks.load().rule(partition.topic(), registration);
             if !registration.isr.contains(&me)
+                || rule.is_some_and(|rule| !rule.allows_shrink(&registration.isr, |node| node != me))
                 || !replicas.shared.sync_latencies.should_leave(registration, min_isr)
             {
                 return None;

@@ -8,7 +8,7 @@ use crate::metadata::{NO_LEADER, Partition as Registration};
 use crate::replica::leading::leader::{AfterAnswer, Altered, FollowerFetch, Leader, Proposal};
 use crate::replica::state::{OffsetLookups, PartitionChange, ProducerOrder};
 use crate::storage::StorageError;
-use crate::telemetry::text::id_list;
+use crate::telemetry::text::{counted, id_list};
 use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// Long enough for an append on a healthy disk. One request can wait this long for each hung partition.
@@ -69,6 +69,7 @@ impl Partition {
             "{} leads in the epoch of its metadata",
             self.name()
         );
+        self.update_rack_rule_in(&mut state);
         self.lead_no_longer_if_damaged(&mut state);
         // The controller holds the reassignment back until the log ends have been compared, and no follower may ever join the ISR.
         let is_reassigned = !registration.removing.is_empty() || !registration.adding.is_empty();
@@ -85,6 +86,29 @@ impl Partition {
         // What a crash of the process has left unsynced must be synced before it may be read.
         let sync = state.log.needs_sync(rules.durability);
         self.unlock(state, sync);
+    }
+
+    /// Applies a change of `min.insync.racks` or of its waivers.
+    pub(in crate::replica) fn update_rack_rule(&self) {
+        let mut state = self.lock();
+        self.update_rack_rule_in(&mut state);
+        self.advance(&mut state, &self.rules(&self.settings.load()));
+    }
+
+    fn update_rack_rule_in(&self, state: &mut State) {
+        if let (Role::Leader(leader), Some(registration)) = (&mut state.role, &state.registration) {
+            leader.set_rack_rule(self.shared.racks.load().rule(self.topic(), registration));
+        }
+    }
+
+    /// Why an acks=all write is rejected, if the reason is `min.insync.racks`.
+    #[doc(hidden)]
+    pub fn missing_racks(&self) -> Option<String> {
+        let state = self.lock_unless_stalled()?;
+        let Role::Leader(leader) = &state.role else { return None };
+        let rule = leader.unmet_rack_rule()?;
+        let (isr, racks) = (id_list(leader.isr()), counted(rule.span(leader.isr()), "rack"));
+        Some(format!("the ISR {isr} is in {racks} and min.insync.racks is {}", rule.min()))
     }
 
     /// Leaves an elected replica without a role while it copies records from others. Followers get UNKNOWN_LEADER_EPOCH meanwhile, and retry.

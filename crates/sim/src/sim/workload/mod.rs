@@ -5,6 +5,7 @@ mod beat;
 mod by_time;
 pub mod commit;
 pub mod consume;
+pub(super) mod coordinated;
 pub mod crew;
 pub mod ends;
 mod fetch;

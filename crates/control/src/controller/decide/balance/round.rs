@@ -124,7 +124,16 @@ impl<'a> Round<'a> {
     }
 
     fn elect(&mut self, key: Key) {
-        let Some((topic, _)) = self.partition(key).filter(|_| self.changed.insert(key)) else { return };
+        let Some((topic, partition)) = self.partition(key).filter(|_| self.changed.insert(key)) else {
+            return;
+        };
+        let image = self.facts.image;
+        // Only an operator's goal moves leaders to a rack that has failed recently.
+        if image.rack_phase_of(partition.preferred_leader()).is_some()
+            && image.balance_goals().next().is_none()
+        {
+            return;
+        }
         let kind = ElectionKind::Preferred;
         let record = elections::elect_one(self.facts, &self.electorate, kind, &topic.name, key.1);
         self.records.extend(record.ok().map(Into::into));

@@ -1,0 +1,140 @@
+//! The decisions about `min.insync.racks` that follow from the metadata alone. `rack_watch` adds the reports and the timers.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::brokers::records;
+use super::change::Electorate;
+use super::{Facts, features};
+use crate::config::Props;
+use crate::controller::command::ApiError;
+use crate::metadata::deleted_topics::config_record;
+use crate::metadata::racks::{FEATURE, MIN_RACKS, RackName, RackRules, outage_record};
+use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER, ResourceType, Topic};
+use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
+
+/// Rejects a new value that some node would ignore, that brokers would disagree on, or that no partition can meet.
+pub(super) fn check_setting(
+    facts: &Facts<'_>,
+    resource: &ConfigResource,
+    current: &Props,
+    values: &Props,
+) -> Result<(), ApiError> {
+    let Some(value) = values.get(MIN_RACKS).filter(|it| current.get(MIN_RACKS) != Some(it)) else {
+        return Ok(());
+    };
+    let racks: BTreeSet<_> = facts.image.brokers().iter().filter_map(|it| it.rack.as_ref()).collect_btree();
+    let why = if let Some(node) = features::not_supported(facts, FEATURE, 1) {
+        format!("every node must be upgraded first ({})", node.trim_end_matches('.'))
+    } else if resource.kind == ResourceType::Broker && !resource.name.is_empty() {
+        "all brokers must have the same value, so set it for the cluster or for a topic".to_owned()
+    } else if value.trim().parse().is_ok_and(|wanted: usize| wanted > racks.len().max(1)) {
+        format!(
+            "the brokers have only {} different values of broker.rack, so no acks=all write would succeed",
+            racks.len()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidConfig, format!("Cannot set {MIN_RACKS} to {value}: {why}.")))
+}
+
+/// Rejects a reassignment after which a partition that accepts writes would accept none.
+pub(super) fn check_target(
+    rules: &RackRules,
+    topic: &Topic,
+    (replicas, adding): (&[NodeId], &[NodeId]),
+    target: &[NodeId],
+) -> Result<(), ApiError> {
+    let min_racks = rules.min_racks(&topic.name);
+    let Some(rule) = rules.rule_for(min_racks, target, &[]) else { return Ok(()) };
+    let before = rules.rule_for(min_racks, replicas, adding).map_or(rule.min(), |it| it.span(replicas));
+    if rule.span(target) >= rule.min().min(before) || rule.is_waived(target) {
+        return Ok(());
+    }
+    let why = format!(
+        "The replicas {target:?} are in fewer racks than {MIN_RACKS} ({min_racks}) of topic {}.",
+        topic.name
+    );
+    Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, why))
+}
+
+/// Makes the value of a node's file the cluster's, so that every leader and controller applies the same one.
+pub(in crate::controller) fn store_default(facts: &Facts<'_>, min_racks: i64) -> Option<Vec<MetadataRecord>> {
+    let record = config_record(&ConfigResource::cluster(), MIN_RACKS, Some(&min_racks.to_string()));
+    features::not_supported(facts, FEATURE, 1).is_none().then(|| vec![record])
+}
+
+/// Raises the feature level with the first use of the setting, and lowers it after the last.
+pub(in crate::controller) fn follow_settings(image: &MetadataImage) -> Option<Vec<MetadataRecord>> {
+    let is_used = image.sets_min_racks();
+    let level = FeatureLevelRecord { name: FEATURE.to_owned(), feature_level: is_used.into() };
+    let outages = image.rack_outages().into_keys().map(|rack| outage_record(&rack, None));
+    (is_used != image.spans_racks()).then(|| outages.chain([level.into()]).collect())
+}
+
+/// True if a partition with a replica in `rack` has too few racks in its ISR.
+pub(in crate::controller) fn is_missed(image: &MetadataImage, rack: &str) -> bool {
+    let rules = RackRules::of(image);
+    rules.partitions(image).any(|(_, it, rule)| rule.covers(&it.replicas, rack) && !rule.is_met(&it.isr))
+}
+
+/// True if a partition would accept no writes without the waiver of `rack`, now or when it has a leader again.
+pub(in crate::controller) fn needs_waiver(image: &MetadataImage, rack: &str) -> bool {
+    let rules = RackRules::of(image);
+    rules.partitions(image).any(|(_, it, rule)| {
+        let is_awaited = it.leader == NO_LEADER && rule.covers(&it.replicas, rack);
+        is_awaited || (rule.is_waived(&it.isr) && !rule.covers(&it.isr, rack))
+    })
+}
+
+/// Of two racks that cannot reach each other, returns the one that continues and the one that goes out of service. `None` if every
+/// partition can do without the link.
+pub(in crate::controller) fn choose<'a>(
+    image: &MetadataImage,
+    one: &'a RackName,
+    other: &'a RackName,
+) -> Option<(&'a RackName, &'a RackName)> {
+    let (rules, outages) = (RackRules::of(image), image.rack_outages());
+    let is_stalled = rules.partitions(image).any(|(_, it, rule)| {
+        let is_stalled = |led, needed| rule.is_in(it.leader, led) && rule.needs(&it.isr, needed);
+        is_stalled(one, other) || is_stalled(other, one)
+    });
+    let merit = |rack: &RackName| {
+        let (mut only_here, mut preferred, mut led) = (0, 0, 0);
+        for ((topic, _), it, rule) in rules.partitions(image) {
+            let settings = image.configs().of(&ConfigResource::topic(Arc::clone(topic)));
+            only_here += usize::from(!it.isr.is_empty() && it.isr.iter().all(|node| rule.is_in(*node, rack)));
+            preferred +=
+                usize::from(settings.get("balance.leader.rack").is_some_and(|it| it.trim() == &**rack));
+            led += usize::from(rule.is_in(it.leader, rack));
+        }
+        // A partition goes offline without the only rack in its ISR, so that outweighs any preference.
+        (only_here, preferred, !outages.contains_key(rack), led, Reverse(Arc::clone(rack)))
+    };
+    is_stalled.then(|| if merit(one) > merit(other) { (one, other) } else { (other, one) })
+}
+
+/// Takes `broker` out of the ISR of each partition that it leads and that waits for `rack`, where the others can go on.
+pub(in crate::controller) fn replace_leader(
+    facts: &Facts<'_>,
+    broker: NodeId,
+    rack: &str,
+) -> Vec<MetadataRecord> {
+    let (image, electorate) = (facts.image, Electorate::of(facts));
+    let stalled = electorate.racks().partitions(image).filter(|(_, it, rule)| {
+        it.leader == broker && rule.needs(&it.isr, rack) && rule.allows_shrink(&it.isr, |node| node != broker)
+    });
+    let changes = stalled.filter_map(|((name, index), partition, _)| {
+        let mut change = electorate.change(image.topics().get(name)?, index, partition);
+        change.leave_isr(broker);
+        change.record().filter(|record| record.leader >= 0)
+    });
+    records(changes.collect())
+}
+
+#[cfg(test)]
+#[path = "racks_test.rs"]
+mod tests;

@@ -1,0 +1,18 @@
+//! Two sites and a witness.
+
+use crate::sim::cluster::sites::{RACK_BUGS, run};
+
+#[test]
+fn two_sites_resume_unattended_and_lose_no_record() {
+    for seed in 0..8 {
+        assert_eq!(run(seed).violation, None, "cargo dev sim --sites --seed {seed}");
+    }
+}
+
+#[test]
+fn planted_bugs_of_the_waiver_are_found() {
+    for bug in RACK_BUGS {
+        bug.plant();
+        assert!((0..30).any(|seed| run(seed).violation.is_some()), "{bug:?}");
+    }
+}
