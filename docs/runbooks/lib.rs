@@ -33,6 +33,7 @@ pub const PAGES: &[(&str, &str)] = pages![
     "metadata-log-diverged",
     "mirror-failed",
     "mirror-incomplete",
+    "mirror-schema-clash",
     "mirror-source-written",
     "mirror-stalled",
     "mirror-switch-stuck",

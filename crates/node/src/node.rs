@@ -336,9 +336,9 @@ impl Node {
             come_to_life(&publisher, &broker, begun.epoch, env.seeds.rng());
             coordinators::subscribe_remote_logs(&publisher, &broker, &remote_logs);
             tiering::start(&publisher, &broker, &remote_logs);
-            mirroring::start(env, &publisher, &broker, &services, security.audit.clone());
             #[cfg(feature = "schema-registry")]
             schema_registry::attach(env, &broker, &services, security.authorizer.is_some());
+            mirroring::start(env, &publisher, &broker, &services, security.audit.clone());
             maintenance::start(env, &config, &layers, &replicas);
             let states = share_upkeep::keep_share_states_short(Arc::clone(&broker));
             env.tasks.spawn("share state upkeep", states);

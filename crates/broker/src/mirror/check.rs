@@ -18,7 +18,9 @@ use crate::schema::api::{
     DescribeConfigsRequest, DescribeGroupsRequest, FetchRequest, ListGroupsRequest, ListOffsetsRequest,
     OffsetFetchRequest, OffsetForLeaderEpochRequest,
 };
-use crate::schema::mirror::{MirrorQuery, NameMatcher, SourceCheck, SourceCheckResult, is_internal_topic};
+use crate::schema::mirror::{
+    MirrorQuery, NameMatcher, SourceCheck, SourceCheckResult, is_internal_topic, omit_copies_of,
+};
 use crate::security::acl::Operation;
 use crate::types::{ErrorCode, NodeId};
 
@@ -38,6 +40,7 @@ pub(super) async fn run(context: &MirrorContext, check: &SourceCheck) -> Result<
     let (topics, groups) = (check.options.topics.compile()?, check.options.groups.compile()?);
     let client = connect(context, check).await?;
     let request = requests::metadata(None::<&[&str]>)
+        .with_unknown_tagged_fields(omit_copies_of(&context.cluster.id))
         .with_include_topic_authorized_operations(true)
         .with_include_cluster_authorized_operations(true);
     let response =
@@ -147,17 +150,20 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Two clusters may copy each other's ACLs only for different names. A Kafka source has no mirrors, and rejects the request.
+    /// A source of an older release returns its copies of this cluster's ACLs as its own. A Kafka source has no mirrors, and rejects the request.
     async fn opposite_mirrors(&mut self, context: &MirrorContext) {
         let Ok(theirs) = ask(Box::pin(mirrors::describe(self.client, &MirrorQuery::default()))).await else {
             return;
         };
+        if theirs.supports_opposite_mirrors {
+            return;
+        }
         let opposite = theirs.mirrors.iter().map(|it| &it.mirror).filter(|it| {
             *it.source_cluster_id == *context.cluster.id && it.options.copy_acls && it.new_topics.is_some()
         });
         self.result.warnings.extend(finding(
-            "A revoked ACL comes back if this mirror selects the same topic or group as one of these mirrors of the source, which \
-             copy this cluster's ACLs",
+            "Until the source is upgraded, a revoked ACL comes back if this mirror selects the same topic or group as one of these \
+             mirrors of the source, which copy this cluster's ACLs",
             opposite.map(|it| it.name.as_str()).collect(),
         ));
     }
@@ -242,7 +248,9 @@ impl Checker<'_> {
             return;
         }
         // A source that denies something has an authorizer.
-        if !may_describe_cluster || acls::read(self.client).await.is_ok_and(|it| !it.is_empty()) {
+        if !may_describe_cluster
+            || acls::read(self.client, &context.cluster.id).await.is_ok_and(|it| !it.is_empty())
+        {
             self.result.warnings.push(
                 "The source's ACLs are not copied, so its applications may be denied here. Add --acls, or grant their rights here"
                     .to_owned(),
@@ -252,9 +260,12 @@ impl Checker<'_> {
 
     async fn acls(&mut self, context: &MirrorContext, selected: &NameMatcher) {
         let result = &mut self.result;
-        result
-            .errors
-            .extend(acls::read(self.client).await.err().map(|why| format!("Cannot copy ACLs: {why}")));
+        result.errors.extend(
+            acls::read(self.client, &context.cluster.id)
+                .await
+                .err()
+                .map(|why| format!("Cannot copy ACLs: {why}")),
+        );
         if !context.cluster.layers.load().has_authorizer() {
             result.warnings.push(
                 "The copied ACLs have no effect until this cluster sets authorizer.class.name".to_owned(),

@@ -46,6 +46,8 @@ pub struct LocalCluster {
     pub audit: AuditLog,
     /// Serves a request in this process. A single node may be unable to reach its advertised address, or to log in there.
     pub serve_groups: Box<ServeGroups>,
+    #[cfg(feature = "schema-registry")]
+    pub schema_registry: Option<Arc<crate::schema_registry::SchemaRegistry>>,
 }
 
 pub(crate) struct MirrorContext {

@@ -164,6 +164,7 @@ impl Mirroring {
             mirrors: Vec::new(),
             topics: topics.collect(),
             supports_verification: true,
+            supports_opposite_mirrors: true,
         }
     }
 

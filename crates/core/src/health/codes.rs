@@ -160,6 +160,9 @@ codes! {
     MirrorSourceWritten = "MIRROR_SOURCE_WRITTEN", Problem, "mirror-source-written",
         "Producers wrote to the source after a promotion, and this cluster lacks those records",
         "Move the producers to this cluster, and recover the records.";
+    MirrorSchemaClash = "MIRROR_SCHEMA_CLASH", Problem, "mirror-schema-clash",
+        "Schema ids name other schemas here than at a mirror's source, so copied records can decode wrongly",
+        "Decode the copies with the source's registry, and keep only one registry writable.";
     SchemaRegistryUnavailable = "SCHEMA_REGISTRY_UNAVAILABLE", Problem, "schemas-unavailable",
         "Brokers cannot read _schemas, and serve only the schemas that they already know",
         "Bring the topic or its leader back. Do not register the schemas again.";

@@ -193,6 +193,12 @@ impl MetadataImage {
         self.copied_topic(id).filter(|entry| entry.restore.is_none())
     }
 
+    /// The entry of a topic that a mirror has not switched yet.
+    #[doc(hidden)]
+    pub fn mirror_copy(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {
+        self.mirrored_topic(id).filter(|entry| entry.state.is_copy())
+    }
+
     /// The entry of an existing topic that is or was restored from a backup.
     #[doc(hidden)]
     pub fn restored_topic(&self, id: TopicId) -> Option<Arc<MirroredTopic>> {

@@ -2,10 +2,8 @@
 
 use super::switch::request;
 use super::*;
+use crate::admin::AdminError;
 use crate::admin::mirrors::{FailbackTopic, SwitchRequest, Switched};
-use crate::admin::{AdminError, Target, group_offsets, groups::Group};
-use crate::schema::api::ConsumerGroupHeartbeatRequest;
-use crate::schema::text;
 
 async fn fail_back(
     net: &SimNet,
@@ -38,19 +36,22 @@ async fn stored(cluster: &Cluster, mirror: &str) -> MirrorOptions {
 }
 
 #[test]
-fn a_failback_copies_no_acls_from_a_mirror_that_still_copies_them() {
+fn a_failback_copies_acls_beside_a_mirror_that_still_copies_them() {
     with_clusters(1, async |net, source, target| {
         target.mirror(source, with_acls()).await;
         fail_over(target, "dr", Some(vec!["a".to_owned()]), "a").await;
         let error = fail_back(net, &source.admin, target, request("back", None)).await.err().unwrap();
         assert!(error.to_string().contains("ottla mirror promote dr") && source.entry("a").is_none());
+        let mut grant = [acl("ALLOW", "ALL", "billing")];
+        grant[0].pattern.resource_type = "GROUP";
+        source.add_acls(&grant).await;
+        let count = |cluster: &Cluster| cluster.nodes[0].image().acls().iter().count();
+        until("the ACL is copied", &|| count(target) == 1).await;
         let done = fail_back(net, &source.admin, target, request("back", Some("a"))).await.unwrap();
-        assert_warns(&done, "does not copy ACLs");
-        let back = source.nodes[0].image().mirror("back").unwrap();
-        assert!(!back.options.copy_acls);
-        let options = MirrorOptions { copy_acls: true, ..back.options.clone() };
-        let warnings = mirrors::alter(&source.admin, &back, None, options, true).await.unwrap();
-        assert!(warnings.iter().any(|it| it.contains("A revoked ACL comes back")), "{warnings:?}");
+        assert!(done.topics[0].result.is_ok() && stored(source, "back").await.copy_acls);
+        acls::delete(&source.admin, &grant[0]).await.unwrap();
+        sleep(2 * ROUNDS).await;
+        assert_eq!((count(source), count(target)), (0, 0));
     });
 }
 
@@ -105,7 +106,7 @@ fn a_failback_saves_no_record_where_a_denied_principal_could_read_it() {
 }
 
 #[test]
-fn a_dry_run_reports_diverged_schemas_taken_names_and_held_groups() {
+fn a_dry_run_reports_diverged_schemas_and_taken_names() {
     with_clusters(1, async |net, source, target| {
         source.create("_schemas", &[]).await;
         target.mirror(source, MirrorOptions::default()).await;
@@ -114,19 +115,9 @@ fn a_dry_run_reports_diverged_schemas_taken_names_and_held_groups() {
         source.write("_schemas", 0, 1);
         source.create("fresh", &[]).await;
         target.create("fresh", &[]).await;
-        let group = Group { id: "g".to_owned(), ..Group::default() };
-        let offsets = ["a", "fresh"].map(|it| ((it.to_owned(), 0), 0)).into();
-        group_offsets::commit(&source.admin, &group, &offsets).await.unwrap();
-        let join = ConsumerGroupHeartbeatRequest::default()
-            .with_group_id(text("g").into())
-            .with_member_id(text("m"))
-            .with_rebalance_timeout_ms(10_000)
-            .with_subscribed_topic_names(Some(vec![text("fresh").into()]))
-            .with_topic_partitions(Some(Vec::new()));
-        assert_eq!(source.admin.call(Target::Broker(1), 1..=1, &join).await.unwrap().error_code, 0);
         let dry_run = SwitchRequest { dry_run: true, ..request("back", None) };
         let done = fail_back(net, &source.admin, target, dry_run).await.unwrap();
-        for part in ["_schemas.diverged-", "Topic fresh of the other cluster", "holds group g"] {
+        for part in ["_schemas.diverged-", "Topic fresh of the other cluster"] {
             assert_warns(&done, part);
         }
     });

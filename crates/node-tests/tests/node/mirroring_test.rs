@@ -395,3 +395,6 @@ mod switch;
 
 #[path = "mirror_trust_test.rs"]
 mod trust;
+
+#[path = "mirror_two_way_test.rs"]
+mod two_way;

@@ -31,6 +31,8 @@ pub(super) fn start(
         brokers: broker.brokers.clone(),
         audit,
         serve_groups: Box::new(move |request| Box::pin(serve_groups(Weak::clone(&owner), request))),
+        #[cfg(feature = "schema-registry")]
+        schema_registry: services.schema_registry().cloned(),
     };
     let mirroring = Mirroring::new(env, Arc::clone(&broker.replicas), cluster);
     services.set_mirroring(Arc::clone(&mirroring));

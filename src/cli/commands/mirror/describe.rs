@@ -43,7 +43,7 @@ pub(super) async fn list(cx: &Context<'_>, client: &AdminClient) -> Result<(), A
         });
         lag_table(out, &["NAME", "SOURCE", "STATE", "TOPICS", "ERRORS"], rows.collect());
         for view in &overview.mirrors {
-            let lines = view.not_copied();
+            let lines = Vec::from_iter(view.schema_clash().into_iter().chain(view.not_copied()));
             let (shown, rest) = lines.split_at(lines.len().min(LISTED_WARNINGS_MAX));
             let more =
                 (!rest.is_empty()).then(|| format!("`ottla mirror describe` lists {} more", rest.len()));
@@ -162,6 +162,7 @@ fn print_mirror(out: &Output, view: &MirrorView, has_partitions: bool) {
     notes.extend(
         view.not_copied()
             .into_iter()
+            .chain(view.schema_clash())
             .chain(view.topics.iter().flat_map(TopicView::notes))
             .chain(view.sync.iter().flat_map(warnings))
             .map(|it| format!("Warning: {it}")),
@@ -184,6 +185,12 @@ fn warnings(sync: &SyncStatus) -> Vec<String> {
     for (name, count) in sync.written_after_promotion.iter().filter(|it| *it.1 > 0) {
         lines.push(format!("The end offsets of {name} at the source have grown by {count} since the promotion. Those records are not copied"));
     }
+    lines.extend(
+        sync.schemas
+            .error
+            .iter()
+            .map(|why| format!("Cannot compare the schema ids with the source's: {why}")),
+    );
     if !sync.missing_users.is_empty() {
         lines.push(format!(
             "Create these users of the source with `ottla users set`: {}",

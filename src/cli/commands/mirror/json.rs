@@ -6,7 +6,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::admin::mirrors::{self, FailbackTopic, Finding, MirrorView, SwitchedTopic, TopicView};
-use crate::schema::mirror::{AbortedTransaction, Failure, GroupStatus, MirrorOptions, SyncStatus};
+use crate::schema::mirror::{
+    AbortedTransaction, Failure, GroupStatus, MirrorOptions, SchemaComparison, SyncStatus,
+};
 use crate::types::{Ms, NodeId, Offset};
 
 #[derive(Serialize)]
@@ -67,6 +69,7 @@ pub(super) struct Mirror<'a> {
     coordinator: Option<NodeId>,
     errors: Vec<String>,
     not_copied: Vec<String>,
+    schemas: Option<&'a SchemaComparison>,
     #[serde(flatten)]
     lag: Lag,
     #[serde(flatten)]
@@ -95,6 +98,7 @@ impl<'a> Mirror<'a> {
             coordinator: view.coordinator,
             errors: view.errors(),
             not_copied: view.not_copied(),
+            schemas: sync.map(|it| &it.schemas),
             lag: Lag::new(view.lag()),
             details: has_details.then(|| Details {
                 options: &view.mirror.options,

@@ -52,6 +52,7 @@ impl Diagnosis {
 fn problems(view: &MirrorView, now: Ms) -> Vec<(Code, String)> {
     let mut found: Vec<_> = view.topics.iter().filter_map(|it| topic_problem(it, now)).collect();
     found.extend(view.not_copied().into_iter().map(|line| (Code::MirrorIncomplete, line)));
+    found.extend(view.schema_clash().map(|line| (Code::MirrorSchemaClash, line)));
     if let Some(sync) = &view.sync {
         found.extend(sync.errors.iter().map(|error| (Code::MirrorSyncFailing, error.to_string())));
         for (topic, &count) in &sync.written_after_promotion {

@@ -22,7 +22,7 @@ use super::verify::report::AclIssue;
 use super::waiting::{CHECK_TIME_MIN, Waiter, summary};
 use super::{
     Finding, FindingKind, MirrorView, Overview, SwitchRequest, Switched, TopicView, change, describe,
-    describe_one, failback_effects, hidden_topics, saved_access, share_rewind,
+    describe_one, failback_effects, failback_scope, hidden_topics, saved_access, share_rewind,
 };
 use crate::admin::cluster::{self, EndpointType};
 use crate::admin::items::{ItemResult, item_error};
@@ -132,10 +132,14 @@ pub async fn failback(
     request: &SwitchRequest,
 ) -> Result<Switched<FailbackTopic>, AdminError> {
     let ours = describe(client, &MirrorQuery::default()).await?;
-    let theirs = failback_candidates(client, other).await?;
+    let mut theirs = failback_candidates(client, other).await?;
+    let existing =
+        ours.mirrors.iter().find(|it| it.mirror.name == request.mirror).map(|it| &it.mirror.options);
     let locals = topics::describe(client, None).await?;
-    let mut hidden = None;
+    let (mut hidden, mut left_running) = (None, Vec::new());
     if request.topics.is_none() {
+        left_running =
+            failback_scope::omit_running_mirrors(&mut theirs, existing).map_err(AdminError::Other)?;
         Box::pin(hidden_topics::reject_local(client, &theirs, &locals)).await?;
         hidden = Box::pin(hidden_topics::warn_of_remote(other, &theirs, &locals)).await?;
     }
@@ -144,24 +148,23 @@ pub async fn failback(
     let (mut results, pairs) = run.in_time(Box::pin(run.verify(&locals, &ours, &theirs))).await?;
     let reversal = Reversal {
         name: &request.mirror,
-        existing: ours
-            .mirrors
-            .iter()
-            .find(|it| it.mirror.name == request.mirror)
-            .map(|it| &it.mirror.options),
+        existing,
         theirs: &theirs,
         copies: theirs.topics().filter(|it| matches!(results.get(&it.name), Some(Ok(_)))).collect(),
         pending: theirs.topics().filter(|it| matches!(results.get(&it.name), Some(Ok(Some(_))))).collect(),
         is_whole: request.topics.is_none() && results.values().all(Result::is_ok),
     };
-    let (mut options, mut warnings, mut access) = (None, Vec::from_iter(hidden), Verdict::default());
+    let (mut options, mut warnings, mut access) = (None, left_running, Verdict::default());
+    warnings.extend(hidden);
     if !reversal.copies.is_empty() && (reversal.is_whole || !pairs.is_empty()) {
         let (mut wanted, mut found) = reversal.options().map_err(AdminError::Other)?;
         warnings.append(&mut found);
         // Earlier runs with --topics may have left only the selection of new topics to do.
         if !pairs.is_empty() || reversal.existing != Some(&wanted) {
             access = Box::pin(run.check_access(&reversal, &locals, &mut wanted)).await;
-            warnings.extend(reversal.prevent_acl_loop(&mut wanted));
+            if !(ours.supports_opposite_mirrors && theirs.supports_opposite_mirrors) {
+                warnings.extend(reversal.prevent_acl_loop(&mut wanted));
+            }
             options = Some(wanted);
         }
     }
@@ -174,7 +177,6 @@ pub async fn failback(
         }
         return Ok(stopped(results, verdict));
     }
-    warnings.extend(Box::pin(failback_effects::held_groups(client, &ours, &locals, &results)).await);
     if let Some(options) = options {
         warnings.extend(Box::pin(run.prepare_mirror(&ours, source, options)).await?);
     }

@@ -71,6 +71,7 @@ fn report(topic: MirroredTopic, partitions: Vec<PartitionStatus>) -> BrokerMirro
     };
     let sync = Some(SyncStatus { groups_age_ms: Some(0), ..SyncStatus::default() });
     BrokerMirrorReport {
+        supports_opposite_mirrors: true,
         metadata_offset: topic.generation,
         supports_verification: true,
         mirrors: vec![MirrorReport { mirror, coordinator: Some(1), sync }],

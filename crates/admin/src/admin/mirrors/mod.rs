@@ -7,6 +7,7 @@ mod failback;
 mod failback_check;
 mod failback_effects;
 mod failback_gaps;
+mod failback_scope;
 mod hidden_topics;
 mod log_reader;
 mod manage;

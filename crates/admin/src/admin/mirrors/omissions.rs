@@ -9,7 +9,7 @@ use super::{MirrorView, TopicView};
 use crate::admin::AdminClient;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::text::duration;
-use crate::schema::mirror::{GroupLocation, SyncStatus, TopicState};
+use crate::schema::mirror::{GroupLocation, SkippedGroup, SyncStatus, TopicState};
 use crate::telemetry::text::counted;
 use crate::types::Ms;
 
@@ -51,13 +51,28 @@ impl MirrorView {
         let Some(sync) = &self.sync else { return Vec::new() };
         let topics =
             sync.skipped_topics.iter().map(|(name, why)| format!("Topic {name} is not mirrored: {why}"));
-        let groups = sync.skipped_groups.iter().filter(|it| self.concerns(&it.1.topics)).map(|(name, it)| {
+        let line = |(name, it): (&String, &SkippedGroup), verb: &str| {
             let topics =
                 if it.topics.is_empty() { String::new() } else { format!(" on {}", it.topics.join(", ")) };
-            format!("The offsets of group {name}{topics} are not copied: {}", it.reason)
-        });
+            format!("The offsets of group {name}{topics} are not {verb}: {}", it.reason)
+        };
+        let groups =
+            sync.skipped_groups.iter().filter(|it| self.concerns(&it.1.topics)).map(|it| line(it, "copied"));
+        let groups = groups.chain(sync.groups_not_copied_back.iter().map(|it| line(it, "copied back")));
         let records = self.topics.iter().filter_map(|it| above_high_watermark(sync, &it.name));
         topics.chain(groups).chain(records).collect()
+    }
+
+    /// Says which schema ids have another meaning at the source, if any do.
+    pub fn schema_clash(&self) -> Option<String> {
+        let schemas = &self.sync.as_ref().filter(|it| it.schemas.clashes > 0)?.schemas;
+        let ids = Vec::from_iter(schemas.first_ids.iter().map(i32::to_string)).join(", ");
+        let more = if schemas.clashes > schemas.first_ids.len() { ", …" } else { "" };
+        Some(format!(
+            "The registries of this cluster and of the source have different schemas under {} ({ids}{more}). Copied records \
+             with such an id decode wrongly here",
+            counted(schemas.clashes, "id")
+        ))
     }
 
     /// An empty list stands for unknown topics.
@@ -71,6 +86,7 @@ impl MirrorView {
             return Vec::new();
         }
         let mut lines = [self.not_copied(), self.errors()].concat();
+        lines.extend(self.schema_clash());
         lines.extend(self.topics.iter().filter_map(TopicView::local_settings_note));
         let paused = self.topics.iter().filter(|it| it.topic.state == TopicState::Paused);
         lines.extend(

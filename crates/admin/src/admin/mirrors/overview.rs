@@ -20,6 +20,8 @@ pub struct Overview {
     pub unreachable: BTreeMap<NodeId, String>,
     /// The brokers that serve the RPCs of a verification.
     pub(super) verifying_brokers: BTreeSet<NodeId>,
+    /// Every broker that has reported hides its copies from the cluster that they come from.
+    pub supports_opposite_mirrors: bool,
 }
 
 pub struct MirrorView {

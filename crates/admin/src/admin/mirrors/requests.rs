@@ -51,7 +51,13 @@ pub async fn describe(client: &AdminClient, query: &MirrorQuery) -> Result<Overv
     let unreachable = errors.into_iter().map(|(broker, error)| (broker, error.to_string())).collect_btree();
     let verifying_brokers =
         reports.iter().filter(|it| it.1.supports_verification).map(|it| *it.0).collect_btree();
-    let overview = Overview { unreachable, verifying_brokers, ..merge(reports.into_values().collect()) };
+    let supports_opposite_mirrors = reports.values().all(|it| it.supports_opposite_mirrors);
+    let overview = Overview {
+        unreachable,
+        verifying_brokers,
+        supports_opposite_mirrors,
+        ..merge(reports.into_values().collect())
+    };
     match &query.mirror {
         Some(name) if overview.mirrors.is_empty() => Err(rejected((
             ErrorCode::ResourceNotFound,

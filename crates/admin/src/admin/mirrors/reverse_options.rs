@@ -99,8 +99,8 @@ impl Reversal<'_> {
         self.copies.iter().filter_map(|it| original_options(self.theirs, &it.topic)).any(|it| it.copy_acls)
     }
 
-    /// Turns `copy_acls` off while the other cluster copies this one's ACLs, and returns the warning. An addition takes one round and a
-    /// removal two, so each mirror would restore what is revoked at its target.
+    /// Turns `copy_acls` off while the other cluster copies this one's ACLs, and returns the warning. With brokers of an older
+    /// release, each mirror would copy the other's copies, and so restore what is revoked at its target.
     pub(super) fn prevent_acl_loop(&self, options: &mut MirrorOptions) -> Option<String> {
         // A promotion that times out resumes the ACL sync.
         let is_draining = |name: &str| {

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
 
-use crate::admin::KafkaError;
+use crate::admin::{AdminError, KafkaError};
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use crate::schema::mirror::{OFFSET_ORIGINS_EPOCH, OFFSET_ORIGINS_TAG, OffsetOrigins, from_json};
 use crate::schema::text;
 use crate::types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
 /// The first version of OffsetFetch for several groups (KIP-709).
 const BATCHED_VERSION: i16 = 8;
+const MEMBER_EPOCH_VERSION: i16 = 9;
 
 pub struct ListedGroup {
     pub name: String,
@@ -91,6 +93,28 @@ impl OffsetFetch {
             .collect()
         };
         OffsetFetch { requests }
+    }
+
+    /// Also asks for [`OffsetFetch::origins`], which needs version 9.
+    pub fn with_origins(mut self, version: i16) -> OffsetFetch {
+        let groups = self
+            .requests
+            .iter_mut()
+            .flat_map(|it| &mut it.groups)
+            .filter(|_| version >= MEMBER_EPOCH_VERSION);
+        groups.for_each(|it| it.member_epoch = OFFSET_ORIGINS_EPOCH);
+        self
+    }
+
+    /// Where the offsets of each group come from. Kafka and older releases return this for no group.
+    pub fn origins(responses: &[OffsetFetchResponse]) -> Result<BTreeMap<String, OffsetOrigins>, AdminError> {
+        let mut origins = BTreeMap::new();
+        for group in responses.iter().flat_map(|it| &it.groups) {
+            if let Some(json) = group.unknown_tagged_fields.get(&OFFSET_ORIGINS_TAG) {
+                origins.insert(group.group_id.to_string(), from_json(json).map_err(AdminError::Other)?);
+            }
+        }
+        Ok(origins)
     }
 
     /// Takes the responses in the order of the requests. Returns a result for each group, which is retriable if they omit it.

@@ -1,5 +1,6 @@
 //! DescribeAcls, CreateAcls and DeleteAcls (KIP-140, KIP-290).
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::{check_response_size, submit};
@@ -19,10 +20,11 @@ use crate::schema::api::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse,
 };
+use crate::schema::mirror::omitted_cluster;
 use crate::schema::text;
 use crate::security::acl::Operation;
 use crate::security::authorizer::StandardAcl;
-use crate::types::ErrorCode;
+use crate::types::{CollectBTree, ErrorCode};
 
 /// Key 29.
 pub struct DescribeAcls;
@@ -69,7 +71,11 @@ fn describe(
     filter.validate()?;
     let image = cx.broker.image();
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
-    for (acl, _) in filter.candidates(image.acls()).filter(|(acl, _)| filter.matches(acl)) {
+    // The ACLs that a switched mirror has left are this cluster's own. A failback needs them in place of the patterns that it removes.
+    let omitted = omitted_cluster(&request.unknown_tagged_fields);
+    let mirrors = image.mirrors().filter(|it| it.new_topics.is_some() && omitted == Some(&it.source_cluster_id));
+    let copies: BTreeSet<_> = mirrors.flat_map(|it| image.mirrored_acl_ids(&it.name)).collect_btree();
+    for (acl, _) in filter.candidates(image.acls()).filter(|(acl, id)| filter.matches(acl) && !copies.contains(id)) {
         check_response_size(cx)?;
         let description = AclDescription::default()
             .with_principal(text(&acl.principal))

@@ -6,10 +6,10 @@ use kafka_protocol::messages::GroupId as WireGroupId;
 use kafka_protocol::protocol::StrBytes;
 
 use super::access::check_group;
-use super::{ask, kept, kept_option, mismatched, text};
+use super::{ask, kept, kept_option, mismatched, partition_of, text};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::command::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch};
-use crate::coordinator::group::{Command, Reply};
+use crate::coordinator::group::{Command, Reply, mirror};
 use crate::coordinator::runtime::Refused;
 use crate::metadata::MetadataImage;
 use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
@@ -18,6 +18,7 @@ use crate::schema::api::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use crate::schema::api::{OffsetFetchRequest, OffsetFetchResponse};
+use crate::schema::mirror::{OFFSET_ORIGINS_EPOCH, OFFSET_ORIGINS_TAG, OffsetOrigins, to_json};
 use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, PartitionIndex, TopicId};
 
@@ -52,16 +53,43 @@ impl Api for OffsetFetch {
     }
 }
 
-async fn fetch(cx: &RequestContext, mut fetch: Fetch) -> Result<Vec<FetchedTopic>, ErrorCode> {
+/// Asks the group's coordinator. It returns the origins of the offsets only to a mirror.
+async fn read(
+    cx: &RequestContext,
+    fetch: Fetch,
+) -> Result<Result<(Vec<FetchedTopic>, Option<OffsetOrigins>), ErrorCode>, Refused> {
+    let group = fetch.group.clone();
+    if fetch.member_epoch != OFFSET_ORIGINS_EPOCH {
+        return Ok(match ask(cx, &group, Command::Fetch(fetch)).await? {
+            Reply::Fetch(fetched) => fetched.map(|topics| (topics, None)),
+            other => Err(mismatched(&other)),
+        });
+    }
+    let called = cx.broker.groups.call(partition_of(cx, &group)?, move |hard, _, cx, _| {
+        mirror::fetch_with_origins(hard, cx.cluster, &fetch, cx.now)
+    });
+    Ok(Box::pin(called).await?.map(|(topics, mut origins)| {
+        let is_allowed = |topic: &str| cx.is_allowed(Operation::Describe, Resource::Topic(topic));
+        origins.copied_back.retain(|topic, _| is_allowed(topic));
+        origins.commit_ages_ms.retain(|topic, _| is_allowed(topic));
+        let hidden = origins.commits_on_copies.extract_if(.., |topic, _| !is_allowed(topic));
+        origins.hidden_originals.extend(hidden.map(|(_, commits)| commits.original));
+        (topics, Some(origins))
+    }))
+}
+
+async fn fetch(
+    cx: &RequestContext,
+    mut fetch: Fetch,
+) -> Result<(Vec<FetchedTopic>, Option<OffsetOrigins>), ErrorCode> {
     cx.check_room()?;
     let group = fetch.group.clone();
     check_group(cx, Operation::Describe, &group)?;
     let is_denied = |topic: &mut FetchTopic| !cx.authorize(Operation::Describe, Resource::Topic(&topic.name));
     let denied: Option<Vec<FetchTopic>> =
         fetch.topics.as_mut().map(|named| named.extract_if(.., is_denied).collect());
-    let mut fetched = match ask(cx, &group, Command::Fetch(fetch)).await {
-        Ok(Reply::Fetch(fetched)) => fetched?,
-        Ok(other) => return Err(mismatched(&other)),
+    let (mut fetched, origins) = match read(cx, fetch).await {
+        Ok(fetched) => fetched?,
         // Consumers of before 3.9 do not know what to do about the other errors here.
         Err(Refused::NotAvailable | Refused::TimedOut) => return Err(ErrorCode::NotCoordinator),
         Err(refused) => return Err(refused.error_code()),
@@ -78,7 +106,7 @@ async fn fetch(cx: &RequestContext, mut fetch: Fetch) -> Result<Vec<FetchedTopic
         }
         None => fetched.retain(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(&topic.name))),
     }
-    Ok(fetched)
+    Ok((fetched, origins))
 }
 
 async fn handle_single(cx: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -94,7 +122,7 @@ async fn handle_single(cx: &RequestContext, request: OffsetFetchRequest) -> Offs
         require_stable: request.require_stable,
     };
     let (fetched, error) = match fetch(cx, what).await {
-        Ok(mut fetched) => {
+        Ok((mut fetched, _)) => {
             if wanted.is_none() {
                 leave_earlier_out(&cx.broker.image(), &mut fetched);
             }
@@ -190,14 +218,19 @@ async fn handle_group(
     };
     match fetch(cx, what).await {
         Err(error) => group_answer(group.group_id, &[], error),
-        Ok(mut fetched) => {
+        Ok((mut fetched, origins)) => {
             if all {
                 leave_earlier_out(&cx.broker.image(), &mut fetched);
                 // Where topics go by their ids, what is gone cannot be named.
                 fetched.retain(|topic| !by_id || !topic.id.is_nil());
             }
             fetched.extend(unknown);
-            group_answer(group.group_id, &fetched, ErrorCode::None)
+            let mut response = group_answer(group.group_id, &fetched, ErrorCode::None);
+            if let Some(json) = origins.filter(|it| *it != OffsetOrigins::default()).map(|it| to_json(&it)) {
+                cx.count_said(json.len());
+                response.unknown_tagged_fields.insert(OFFSET_ORIGINS_TAG, json.into());
+            }
+            response
         }
     }
 }

@@ -39,7 +39,7 @@ async fn describe(cx: &RequestContext, id: GroupId) -> Result<DescribeGroupActiv
     let described = cx
         .broker
         .groups
-        .call(partition, move |hard, soft, cx, _| activity::describe(hard, soft, &id, cx.now));
+        .call(partition, move |hard, soft, cx, _| activity::describe(hard, soft, cx.cluster, &id, cx.now));
     let mut response = described.await.map_err(Refused::error_code)?.ok_or(ErrorCode::GroupIdNotFound)?;
     response.topics.retain(|topic| check_topic(cx, Operation::Describe, &topic.name).is_ok());
     Ok(response)

@@ -1,6 +1,6 @@
 //! DescribeMirrors: the mirrors in this broker's image, and the progress of its own work on them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::alter_mirror::failed;
 use crate::api::controller_gate::require_cluster;
@@ -86,14 +86,19 @@ pub(in crate::api) fn hide_denied_names(cx: &RequestContext, report: &mut Broker
 
 /// The groups that the user may not describe share one entry, so that a switch still reports their topics.
 fn omit_denied_skipped_groups(cx: &RequestContext, sync: &mut SyncStatus) {
+    omit_denied_groups(cx, &mut sync.skipped_groups);
+    omit_denied_groups(cx, &mut sync.groups_not_copied_back);
+}
+
+fn omit_denied_groups(cx: &RequestContext, groups: &mut BTreeMap<String, SkippedGroup>) {
     let is_denied = |name: &String, _: &mut _| !cx.is_allowed(Operation::Describe, Resource::Group(name));
-    let denied: Vec<_> = sync.skipped_groups.extract_if(.., is_denied).map(|it| it.1.topics).collect();
+    let denied: Vec<_> = groups.extract_if(.., is_denied).map(|it| it.1.topics).collect();
     if !denied.is_empty() {
         let topics: BTreeSet<String> = denied.into_iter().flatten().collect_btree();
         let reason = "the details need Describe on all groups".to_owned();
-        sync.skipped_groups.insert("*".to_owned(), SkippedGroup { reason, topics: Vec::from_iter(topics) });
+        groups.insert("*".to_owned(), SkippedGroup { reason, topics: Vec::from_iter(topics) });
     }
-    for group in sync.skipped_groups.values_mut() {
+    for group in groups.values_mut() {
         group.topics.retain(|topic| cx.is_allowed(Operation::Describe, Resource::Topic(topic)));
     }
 }

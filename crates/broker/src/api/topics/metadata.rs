@@ -21,6 +21,7 @@ use crate::schema::api::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use crate::schema::api::{MetadataRequest, MetadataResponse};
+use crate::schema::mirror::omitted_cluster;
 use crate::schema::text;
 use crate::security::acl::{Operation, Resource};
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicId};
@@ -95,6 +96,10 @@ impl Api for Metadata {
                 image
             }
         };
+        if let Some(cluster_id) = omitted_cluster(&request.unknown_tagged_fields) {
+            let copy = |topic: &MetadataResponseTopic| image.mirror_copy(TopicId(topic.topic_id));
+            response.topics.retain(|topic| copy(topic).is_none_or(|it| it.source_cluster_id != cluster_id));
+        }
         response.brokers = brokers(cx, &image);
         response.cluster_id = Some(text(&cx.broker.cluster_id));
         // Clients send what they have for the controller to the broker named here, which passes it on.

@@ -2,17 +2,15 @@
 //!
 //! OffsetFetch returns no commit times, so only a change shows that a client works at the source. A new mirror coordinator starts
 //! without this history. It then replaces no offset that was committed here, and reports it if the source's is ahead.
-//! Copied offsets need no history, because the group coordinator stores their origin.
+//! Copied offsets need no history, because the group coordinator stores their origin. Nor does a group that has moved to the source
+//! through an opposite mirror, because the source then reports the ages of its commits.
 
 use std::collections::BTreeMap;
 
 use super::plan::get;
 use super::source_groups::SourceGroup;
-use crate::coordinator::group::mirror::rpc::LocalGroup;
+use crate::coordinator::group::mirror::rpc::{COMMITTER_ACTIVE_MS, LocalGroup, is_superseded};
 use crate::types::{Ms, Offset, PartitionIndex, TopicId};
-
-/// How long a commit without members shows a running consumer. This is twice the default `auto.commit.interval.ms`.
-const COMMITTER_ACTIVE_MS: Ms = 10_000;
 
 #[derive(Default)]
 pub(super) struct GroupHistory {
@@ -47,7 +45,7 @@ impl GroupHistory {
         for (&topic, positions) in source.offsets.iter().filter(|_| needs_history) {
             let adopts = local.unheld.as_ref().is_some_and(|group| {
                 let is_unused = group.offsets.get(&topic).is_none_or(|it| it.values().all(|it| it.is_copied));
-                group.has_followed || (local.members == 0 && is_unused)
+                group.has_followed || ((local.members == 0 || group.reads_only_local_topics) && is_unused)
             });
             for (&index, position) in positions {
                 let (offset, earlier) = (position.offset, before.remove(&(topic, index)));
@@ -62,8 +60,11 @@ impl GroupHistory {
                     Some((_, stored)) if stored.is_copied => true,
                     Some((group, stored)) => {
                         // A local commit is never lowered. It is given up once the source has the same offset, or has passed it.
-                        let is_passed =
-                            offset > stored.offset && unchanged.is_some_and(|it| it.follows || is_committed);
+                        let is_newer = source.has_followed
+                            && get(&source.commit_ages_ms, topic, index)
+                                .is_some_and(|it| is_superseded(stored.age_ms, *it));
+                        let is_passed = offset > stored.offset
+                            && (is_newer || unchanged.is_some_and(|it| it.follows || is_committed));
                         group.has_followed && (offset == stored.offset || is_passed)
                     }
                 };

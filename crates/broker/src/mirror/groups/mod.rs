@@ -3,6 +3,7 @@
 //! The group coordinators store all state and check each write, so a round can be cancelled or repeated at any point.
 
 mod brokers;
+mod copy_back;
 mod history;
 mod plan;
 mod round;
@@ -60,6 +61,7 @@ pub(crate) struct GroupSync {
 struct Progress {
     groups: BTreeMap<String, GroupOutcome>,
     skipped: BTreeMap<String, SkippedGroup>,
+    not_copied_back: BTreeMap<String, SkippedGroup>,
     share_groups: BTreeSet<String>,
     /// When the last complete round began.
     synced_at: Option<Instant>,
@@ -142,6 +144,9 @@ impl GroupSync {
             error: Some(SHARE_GROUP.to_owned()),
         }));
         let image = self.context.image();
+        if self.has_new_topics(&image) || !self.topics_in(&image, TopicState::is_copy).is_empty() {
+            status.groups_not_copied_back.clone_from(&progress.not_copied_back);
+        }
         if self.topics_in(&image, TopicState::is_copy).is_empty() {
             return;
         }
@@ -203,6 +208,11 @@ impl GroupSync {
             .collect_btree()
     }
 
+    /// True if the mirror would copy a new topic. Until it has one, it may still have offsets to copy back.
+    fn has_new_topics(&self, image: &MetadataImage) -> bool {
+        image.mirror(&self.mirror).is_some_and(|it| it.new_topics.is_some_and(TopicState::is_copying))
+    }
+
     fn brokers<'a>(&'a self, image: &'a MetadataImage) -> LocalBrokers<'a> {
         LocalBrokers { context: &self.context, mirror: &self.mirror, image }
     }
@@ -213,7 +223,10 @@ impl GroupSync {
         }
         loop {
             let began = Instant::now();
-            let is_copying = !self.topics_in(&self.context.image(), TopicState::is_copying).is_empty();
+            let image = self.context.image();
+            let is_copying =
+                self.has_new_topics(&image) || !self.topics_in(&image, TopicState::is_copying).is_empty();
+            drop(image);
             let found = self.discover(is_copying).await;
             let error = match &found {
                 Ok(found) => found.error.clone().or(self.sync(found, &found.names).await),
@@ -279,6 +292,7 @@ impl GroupSync {
             let mut progress = self.progress.lock();
             progress.share_groups.clone_from(&listing.share_groups);
             progress.skipped.retain(|name, _| listing.error.is_some() || names.contains(name));
+            progress.not_copied_back.retain(|name, _| listing.error.is_some() || names.contains(name));
         }
         if !names.is_empty() && image.topics().get(CONSUMER_OFFSETS).is_none() {
             brokers.call(self.context.node_id, GroupsCall::CreateOffsetsTopic).await;
@@ -316,8 +330,11 @@ impl GroupSync {
 
     async fn round(&self, found: &Discovery, names: &[String], writes_back: bool) -> Outcomes {
         let (mirror, image) = (self.mirror.as_str(), &self.context.image());
-        let source =
-            found.source.as_ref().map(|(client, listing)| (SourceReader { client, mirror, image }, listing));
+        let cluster_id = &*self.context.cluster.id;
+        let source = found
+            .source
+            .as_ref()
+            .map(|(client, listing)| (SourceReader { client, cluster_id, mirror, image }, listing));
         let agreed = writes_back.then_some(&self.agreed);
         let (histories, now) = (&self.histories, self.started.elapsed().as_millis() as Ms);
         Round { brokers: self.brokers(image), source, selected: &found.selected, agreed, histories, now }
@@ -343,10 +360,15 @@ impl GroupSync {
         let (image, mut progress, mut changes) = (self.context.image(), self.progress.lock(), Vec::new());
         for (group, outcome) in outcomes {
             let Ok(mut outcome) = outcome else { continue };
-            match outcome.skipped.take() {
-                Some(Some(skipped)) => _ = progress.skipped.insert(group.clone(), skipped),
-                Some(None) => _ = progress.skipped.remove(&group),
-                None => {}
+            let Progress { skipped, not_copied_back, .. } = &mut *progress;
+            for (all, found) in
+                [(skipped, outcome.skipped.take()), (not_copied_back, outcome.not_copied_back.take())]
+            {
+                match found {
+                    Some(Some(found)) => _ = all.insert(group.clone(), found),
+                    Some(None) => _ = all.remove(&group),
+                    None => {}
+                }
             }
             let (from, to) =
                 (image.group_location(&self.mirror, &group), outcome.status.as_ref().map(|it| it.location));

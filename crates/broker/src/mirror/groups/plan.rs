@@ -45,7 +45,7 @@ pub(super) fn get<T>(values: &ByPartition<T>, topic: TopicId, index: PartitionIn
     values.get(&topic)?.get(&index)
 }
 
-fn each<T>(values: &ByPartition<T>) -> impl Iterator<Item = (TopicId, PartitionIndex, &T)> {
+pub(super) fn each<T>(values: &ByPartition<T>) -> impl Iterator<Item = (TopicId, PartitionIndex, &T)> {
     values.iter().flat_map(|(topic, values)| values.iter().map(|(index, value)| (*topic, *index, value)))
 }
 
@@ -64,7 +64,7 @@ pub(super) fn topics_with_high_offsets<'a>(
 }
 
 /// The source's position, moved to `offset`.
-fn position_at(offset: Offset, wanted: &Position, partition: &Partition) -> Position {
+pub(super) fn position_at(offset: Offset, wanted: &Position, partition: &Partition) -> Position {
     // A Java consumer ignores metadata whose leader epoch is below that of its committed offset.
     let has_epoch = offset == wanted.offset && (0..partition.leader_epoch).contains(&wanted.epoch);
     Position { offset, epoch: if has_epoch { wanted.epoch } else { -1 }, ..wanted.clone() }
@@ -113,7 +113,7 @@ impl Planner<'_> {
         }
     }
 
-    /// True if a group that has moved here works at the source again. A hold would also stop it on its other topics.
+    /// True if a group that has moved here works at the source again. A hold would also stop it on the copies of other mirrors.
     fn returns(&self, local: &LocalGroup, source: &SourceGroup, topics: &BTreeSet<TopicId>) -> bool {
         local.may_return
             && source.members > 0
@@ -129,7 +129,7 @@ impl Planner<'_> {
 
     /// `None` for a group that the mirror has no reason to track.
     pub(super) fn location(&self, state: Option<&GroupMirror>, is_local_too: bool) -> Option<GroupLocation> {
-        match state {
+        match state.filter(|it| !it.is_dormant()) {
             Some(it) if it.is_following() => Some(GroupLocation::Source),
             Some(it) if it.phase == MirrorPhase::Moved || !it.has_copies(self.image) => {
                 Some(GroupLocation::Local)
@@ -177,9 +177,14 @@ impl Planner<'_> {
             mirror: self.mirror.to_owned(),
             phase: MirrorPhase::Following,
             accuracy,
+            switched: held.map(|it| it.switched.clone()).unwrap_or_default(),
             topics,
             is_ready: false,
         };
+        if is_in_range || held.is_none() {
+            let switched = state.topics.iter().filter(|it| self.image.mirror_copy(**it).is_none());
+            state.switched = switched.copied().collect_btree();
+        }
         if is_in_range && !is_truncating {
             let is_exact = !plan.is_behind && plan.undecided.is_empty();
             if !state.has_copies(self.image)
@@ -196,6 +201,9 @@ impl Planner<'_> {
                     state.phase = MirrorPhase::Moved;
                 }
             }
+        }
+        if !state.is_following() {
+            state.switched.clear();
         }
         if !offsets.is_empty() || Some(&state) != held {
             plan.write = Some(GroupWrite { version: local.version, topics: versions, state, offsets });

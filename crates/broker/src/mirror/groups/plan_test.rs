@@ -164,7 +164,7 @@ impl Unheld {
 
     fn commit(&mut self, offset: Offset) {
         let version = self.stored.map_or(0, |it| it.version + 1);
-        self.stored = Some(StoredOffset { offset, version, is_copied: false });
+        self.stored = Some(StoredOffset { offset, version, is_copied: false, age_ms: 0 });
     }
 
     /// Returns the local offset, whether it is reported as stale, and whether a client works at the source.
@@ -266,7 +266,7 @@ fn a_local_commit_ahead_of_the_source_is_reported_unless_it_is_progress() {
 fn a_local_rewind_of_a_copied_offset_is_written_back_after_a_coordinator_change() {
     let (image, bounds, mut agreed) = (image(Forwarding), ByPartition::new(), AgreedOffsets::new());
     let planner = Planner { mirror: "dr", image: &image, bounds: &bounds, source_ends: &SourceEnds::new() };
-    let stored = StoredOffset { offset: 80, version: 1, is_copied: true };
+    let stored = StoredOffset { offset: 80, version: 1, is_copied: true, age_ms: 0 };
     let unheld = UnheldGroup { offsets: [(TOPIC, [(0, stored)].into())].into(), ..UnheldGroup::default() };
     let copied =
         LocalGroup { offsets: ByPartition::new(), unheld: Some(unheld), ..local(Moved, Exact, 80, 0) };

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::brokers::LocalBrokers;
+use super::copy_back;
 use super::history::GroupHistory;
 use super::plan::{AgreedOffsets, GroupPlan, Planner, record_written, topics_with_high_offsets};
 use super::source_groups::{Listing, SourceEnds, SourceGroup, SourceGroups, SourceReader};
@@ -44,6 +46,8 @@ pub(super) struct GroupOutcome {
     pub(super) blockers: BTreeMap<Option<TopicId>, String>,
     /// `None` if the source has not returned the group, which leaves an earlier result valid.
     pub(super) skipped: Option<Option<SkippedGroup>>,
+    /// The same for the offsets on the source's copies of local topics.
+    pub(super) not_copied_back: Option<Option<SkippedGroup>>,
 }
 
 /// An error means that the group's local coordinator did not respond.
@@ -61,10 +65,15 @@ impl Round<'_> {
 
     async fn sync_batch(&self, names: &[String]) -> Outcomes {
         let LocalBrokers { mirror, image, .. } = self.brokers;
-        let here = self.brokers.describe(names).await;
+        let mut here = self.brokers.describe(names).await;
+        let read_at = Instant::now();
         let mut there = self.read_source(&here.groups).await;
         let mut topics = BTreeSet::new();
-        for (name, local) in &here.groups {
+        for (name, local) in &mut here.groups {
+            if let Some((group, source)) = local.unheld.as_mut().zip(there.get(name)) {
+                group.has_followed |= source.has_followed;
+            }
+            topics.extend(there.get(name).into_iter().flat_map(|it| it.commits_on_copies.keys()));
             topics.extend(local.offsets.keys().filter(|_| local.may_follow || local.may_return));
             topics.extend(there.get(name).into_iter().flat_map(|it| &it.topics));
         }
@@ -95,6 +104,7 @@ impl Round<'_> {
         }
         let written = self.brokers.write(writes, ShardCall::Write).await;
         let mut written = written.merge(self.brokers.write(offset_writes, ShardCall::CopyOffsets).await);
+        let mut not_copied_back = self.copy_back(&planner, &there, read_at).await;
         let applied = BTreeSet::from_iter(written.names);
         let write_back_errors = join_all(write_backs).await;
         let unavailable =
@@ -109,11 +119,41 @@ impl Round<'_> {
                 (new_state.as_ref().or(local.state.as_ref()), None)
             };
             let synced = SyncedGroup { name, local, source: there.get(name), state, plan, rejection };
-            outcomes.insert(name.clone(), Ok(synced.outcome(&planner, error)));
+            outcomes.insert(
+                name.clone(),
+                Ok(GroupOutcome {
+                    not_copied_back: not_copied_back.remove(name),
+                    ..synced.outcome(&planner, error)
+                }),
+            );
         }
         let missing = names.iter().filter(|it| !here.groups.contains_key(*it));
         outcomes.extend(missing.map(|it| (it.clone(), Err(unavailable.clone()))));
         outcomes
+    }
+
+    /// Returns what is not copied back for each group that the source has returned.
+    async fn copy_back(
+        &self,
+        planner: &Planner<'_>,
+        there: &SourceGroups,
+        read_at: Instant,
+    ) -> BTreeMap<String, Option<SkippedGroup>> {
+        let (groups, elapsed_ms) =
+            (there.iter().filter(|it| it.1.error.is_none()), read_at.elapsed().as_millis() as Ms);
+        let writes = groups
+            .clone()
+            .filter_map(|(name, it)| Some((name.clone(), copy_back::plan(planner, it, elapsed_ms)?)));
+        let writes: Vec<_> = writes.collect();
+        let mut failed: BTreeSet<String> = writes.iter().map(|it| it.0.clone()).collect_btree();
+        let result = self.brokers.write(writes, ShardCall::CopyBack).await;
+        result.names.iter().for_each(|name| _ = failed.remove(name));
+        let skipped = groups.map(|(name, source)| {
+            let failure =
+                result.rejected.get(name).or(result.error.as_ref()).filter(|_| failed.contains(name));
+            (name.clone(), copy_back::skipped(planner, (name, source), &result, failure.map(String::as_str)))
+        });
+        skipped.collect_btree()
     }
 
     async fn read_source(&self, here: &BTreeMap<String, LocalGroup>) -> SourceGroups {
@@ -189,14 +229,15 @@ impl SyncedGroup<'_> {
         let source_members =
             source.filter(|it| !it.topics.is_empty() || !it.knows_topics).map_or(0, |it| it.members);
         let is_own = local.unheld.as_ref().is_none_or(|it| !it.has_followed);
+        let reads_only_local_topics = local.unheld.as_ref().is_some_and(|it| it.reads_only_local_topics);
         let stale = (!plan.stale.is_empty()).then_some(if is_own { OWN_GROUP } else { STALE });
         let conflict = match state.map(|it| it.phase) {
             _ if !is_in_both || source.is_none() => None,
             Some(MirrorPhase::Following) => None,
-            Some(MirrorPhase::Moved) if source_members > 0 => {
+            Some(MirrorPhase::Moved) if source_members > 0 && !reads_only_local_topics => {
                 Some("it has moved here, but has members at the source")
             }
-            None if is_own => Some(OWN_GROUP),
+            None if is_own && !reads_only_local_topics => Some(OWN_GROUP),
             _ => stale,
         };
         let skipped = match (source, &failure) {
@@ -228,7 +269,7 @@ impl SyncedGroup<'_> {
         let is_held = status.as_ref().is_some_and(|it| it.location == GroupLocation::Source);
         let is_waiting =
             is_held && (local.members > 0 || state.is_some_and(|it| !it.has_copies(planner.image)));
-        GroupOutcome { status, is_waiting, blockers, skipped }
+        GroupOutcome { status, is_waiting, blockers, skipped, not_copied_back: None }
     }
 }
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::GroupId;
 use crate::admin::groups::classic_subscription;
 use crate::admin::requests::{CommittedOffset, OffsetFetch, listed_groups};
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
-use crate::coordinator::group::mirror::rpc::{ByPartition, Position};
+use crate::coordinator::group::mirror::rpc::{ByPartition, Position, SourceCommit};
 use crate::coordinator::shard::TEXT_BYTES_MAX;
 use crate::metadata::MetadataImage;
 use crate::mirror::source::in_time;
@@ -18,16 +18,16 @@ use crate::schema::api::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetCommitRequest,
     OffsetFetchRequest, StreamsGroupDescribeRequest,
 };
-use crate::schema::mirror::{NameMatcher, TopicState};
+use crate::schema::mirror::{NameMatcher, OffsetOrigins, TopicState};
 use crate::schema::text;
-use crate::types::{CollectBTree, ErrorCode, NodeId, Offset, TopicId, WriteBug};
+use crate::types::{CollectBTree, ErrorCode, Ms, NodeId, Offset, TopicId, WriteBug};
 
 /// A source broker that does not respond delays the groups of the others by this much.
 pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 const GROUPS_MAX: usize = 100_000;
 const NAMES_BYTES_MAX: usize = 16 << 20;
 
-/// A group at the source, limited to the topics that are copies here.
+/// A group at the source, limited to the topics that one cluster copies from the other.
 #[derive(Default)]
 pub(super) struct SourceGroup {
     /// `None` if the source does not have the group, or the mirror does not select it.
@@ -39,9 +39,18 @@ pub(super) struct SourceGroup {
     pub(super) topics: BTreeSet<TopicId>,
     /// False if a subscription is missing from `topics`, as during a rebalance.
     pub(super) knows_topics: bool,
+    /// Without those that the source has copied back from here.
     pub(super) offsets: ByPartition<Position>,
     /// The topics with an offset in an open transaction.
     pub(super) unstable: BTreeSet<TopicId>,
+    /// The time since some of `offsets` were committed. Only an ottla source reports it, for a group that has followed a mirror.
+    pub(super) commit_ages_ms: ByPartition<Ms>,
+    /// The commits of its clients on the source's copies of local topics, by the id of the local topic.
+    pub(super) commits_on_copies: ByPartition<SourceCommit>,
+    /// The local topics whose copies have commits that the mirror's user may not read.
+    pub(super) hidden_originals: BTreeSet<TopicId>,
+    /// True if it has followed this cluster's group in an opposite mirror.
+    pub(super) has_followed: bool,
     /// If this is set, the other fields are incomplete.
     pub(super) error: Option<AdminError>,
 }
@@ -70,19 +79,18 @@ impl SourceGroup {
         } else {
             let offset =
                 found.offset.saturating_add(WriteBug::MirrorAdvancesGroupOffsets.is_planted().into());
-            let metadata = found
-                .metadata
-                .as_deref()
-                .filter(|it| it.len() <= TEXT_BYTES_MAX)
-                .unwrap_or_default()
-                .to_owned();
             self.topics.insert(topic);
             self.offsets
                 .entry(topic)
                 .or_default()
-                .insert(found.partition, Position { offset, epoch: found.epoch, metadata });
+                .insert(found.partition, Position { offset, ..position(found) });
         }
     }
+}
+
+fn position(found: &CommittedOffset) -> Position {
+    let metadata = found.metadata.as_deref().filter(|it| it.len() <= TEXT_BYTES_MAX).unwrap_or_default();
+    Position { offset: found.offset, epoch: found.epoch, metadata: metadata.to_owned() }
 }
 
 pub(super) type SourceGroups = BTreeMap<String, SourceGroup>;
@@ -131,6 +139,8 @@ pub(super) async fn list(client: &AdminClient, selected: &NameMatcher) -> Result
 
 pub(super) struct SourceReader<'a> {
     pub(super) client: &'a AdminClient,
+    /// The id of this cluster.
+    pub(super) cluster_id: &'a str,
     pub(super) mirror: &'a str,
     pub(super) image: &'a MetadataImage,
 }
@@ -274,23 +284,54 @@ impl SourceReader<'_> {
 
     async fn fetch_offsets(&self, target: Target, groups: &mut SourceGroups) -> Result<(), AdminError> {
         let version = self.client.version::<OffsetFetchRequest>(target, 7..=9).await?;
-        let fetch = OffsetFetch::new(version, &Vec::from_iter(groups.keys()), true);
+        let fetch = OffsetFetch::new(version, &Vec::from_iter(groups.keys()), true).with_origins(version);
         let calls =
             Vec::from_iter(fetch.requests.iter().map(|it| self.client.call(target, version..=version, it)));
-        let results = fetch.results(join_all(calls).await.into_iter().collect::<Result<_, _>>()?);
+        let responses: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
+        let (mut origins, results) = (OffsetFetch::origins(&responses)?, fetch.results(responses));
         for (name, group) in groups {
+            let origins = origins.remove(name).unwrap_or_default();
+            group.has_followed = origins.followed_clusters.contains(self.cluster_id);
+            group
+                .hidden_originals
+                .extend(origins.hidden_originals.iter().filter(|it| self.is_writable(**it)));
             for it in results[name]
                 .as_ref()
                 .map_err(|code| group.error = Some((*code).into()))
                 .into_iter()
                 .flatten()
             {
-                if let Some(id) = self.copy_of(&it.topic) {
-                    group.add_offset(id, it);
-                }
+                self.sort_offset(group, it, &origins);
             }
         }
         Ok(())
+    }
+
+    fn sort_offset(&self, group: &mut SourceGroup, found: &CommittedOffset, origins: &OffsetOrigins) {
+        let (is_valid, index) = (!found.error.is_err(), found.partition);
+        if let Some(id) = self.copy_of(&found.topic) {
+            if is_valid && origins.is_copied_from(self.cluster_id, &found.topic, index) {
+                return;
+            }
+            group.add_offset(id, found);
+            if let Some(&age_ms) =
+                origins.commit_ages_ms.get(found.topic.as_str()).and_then(|it| it.get(&index))
+            {
+                group.commit_ages_ms.entry(id).or_default().insert(index, age_ms);
+            }
+        } else if let Some(commits) = origins.commits_on_copies.get(found.topic.as_str())
+            && let Some(&age_ms) = commits.ages_ms.get(&index).filter(|_| is_valid)
+            // The id tells the original from a local topic that only has its name.
+            && self.image.topics().id_of(&found.topic) == commits.original
+            && self.is_writable(commits.original)
+        {
+            let commit = SourceCommit { position: position(found), age_ms };
+            group.commits_on_copies.entry(commits.original).or_default().insert(index, commit);
+        }
+    }
+
+    fn is_writable(&self, topic: TopicId) -> bool {
+        self.image.topics().get_by_id(topic).is_some() && self.image.mirror_copy(topic).is_none()
     }
 
     /// Commits as an admin client, which the source rejects as soon as the group has a member there. The offsets of a topic that the

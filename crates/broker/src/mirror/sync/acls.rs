@@ -13,7 +13,7 @@ use crate::admin::{AdminClient, Target, requests};
 use crate::config::internal_topics::INTERNAL_TOPICS;
 use crate::metadata::MetadataImage;
 use crate::mirror::source::printable;
-use crate::schema::mirror::{BrokerChange, GroupLocation, Mirror, NameFilter, SourceAcl};
+use crate::schema::mirror::{BrokerChange, GroupLocation, Mirror, NameFilter, SourceAcl, omit_copies_of};
 use crate::types::{CollectBTree, ErrorCode};
 
 const ACLS_PER_COMMAND: usize = 1000;
@@ -44,7 +44,7 @@ impl MirrorCoordinator {
             return Ok(true);
         };
         let began = Instant::now();
-        let source = read(client).await?;
+        let source = read(client, &self.context.cluster.id).await?;
         let image = self.context.image();
         let (mut topics, groups, local) = self.scopes(&image, &mirror)?;
         let is_upcoming =
@@ -169,11 +169,12 @@ impl MirrorCoordinator {
     }
 }
 
-/// Fails instead of leaving an ACL out, because that one may deny what another allows.
-pub(in crate::mirror) async fn read(client: &AdminClient) -> Result<Vec<SourceAcl>, String> {
-    let request = crate::admin::acls::request_for_all();
+/// Fails instead of leaving an ACL out, because that one may deny what another allows. The source omits only its copies of the ACLs of
+/// the cluster `own_id`, which would bring an ACL back after its removal here.
+pub(in crate::mirror) async fn read(client: &AdminClient, own_id: &str) -> Result<Vec<SourceAcl>, String> {
+    let request = crate::admin::acls::request_for_all().with_unknown_tagged_fields(omit_copies_of(own_id));
     let response =
-        ask(Box::pin(client.call(Target::Any, 1..=3, &request))).await.map_err(|error| error.to_string())?;
+        ask(Box::pin(client.call(Target::Any, 2..=3, &request))).await.map_err(|error| error.to_string())?;
     if response.error_code != 0 {
         let code = ErrorCode::from_answer(response.error_code).name();
         return Err(format!(

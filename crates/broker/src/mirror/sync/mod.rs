@@ -8,6 +8,8 @@ pub(super) mod acls;
 mod leaders;
 mod promotion;
 mod refresh;
+#[cfg(feature = "schema-registry")]
+mod schemas;
 pub(super) mod settings;
 mod source_loss;
 pub(super) mod source_reads;
@@ -30,8 +32,8 @@ use crate::admin::AdminClient;
 use crate::metadata::scram::{SHA_256, SHA_512};
 use crate::metadata::{MetadataImage, Topic};
 use crate::schema::mirror::{
-    BrokerChange, Mirror, MirroredTopic, SourceAccess, SyncError, SyncStatus, TopicChange, TopicState,
-    TopicVersion, to_json,
+    BrokerChange, Mirror, MirroredTopic, SchemaComparison, SourceAccess, SyncError, SyncStatus, TopicChange,
+    TopicState, TopicVersion, to_json,
 };
 use crate::types::Ms;
 
@@ -66,6 +68,7 @@ struct Findings {
     written_after_promotion: BTreeMap<String, i64>,
     above_high_watermark: BTreeMap<String, i64>,
     missing_users: BTreeSet<String>,
+    schemas: SchemaComparison,
 }
 
 /// A topic of the mirror in one image.
@@ -106,6 +109,8 @@ impl MirrorCoordinator {
             tasks.spawn("mirror promotion timeout", Arc::clone(self).abandon_overdue_promotions()),
             tasks.spawn("mirror sealing", Arc::clone(self).stop_sealed_topics()),
             tasks.spawn("mirror truncating", Arc::clone(self).resume_truncated_topics()),
+            #[cfg(feature = "schema-registry")]
+            tasks.spawn("mirror schema comparison", Arc::clone(self).compare_schemas_periodically()),
         ]
     }
 
@@ -128,6 +133,7 @@ impl MirrorCoordinator {
             above_high_watermark: findings.above_high_watermark.clone(),
             promotion_blockers: findings.promotion_blockers.clone(),
             missing_users: findings.missing_users.iter().cloned().collect(),
+            schemas: findings.schemas.clone(),
             ..SyncStatus::default()
         };
         drop(findings);

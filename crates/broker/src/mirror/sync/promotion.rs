@@ -133,19 +133,24 @@ impl MirrorCoordinator {
         promoted: &[LocalTopic],
     ) {
         let ends = log_ends(client, &originals(promoted, listing)).await;
+        // The listing omits a topic that a failback has made a copy, which ends its report.
+        let mut unlisted: Vec<&str> = promoted.iter().map(LocalTopic::name).collect();
+        unlisted.retain(|it| {
+            listing.get(it).is_none() && self.findings.lock().written_after_promotion.contains_key(*it)
+        });
+        let copies =
+            if unlisted.is_empty() { None } else { list_named(client, Target::Any, &unlisted).await.ok() };
         let written = &mut self.findings.lock().written_after_promotion;
         for topic in promoted {
             let name = topic.name();
-            let (Some(ends), Some(listed), Some(switch)) =
-                (ends.get(name), listing.get(name), &topic.entry.switch)
-            else {
-                continue;
-            };
+            let listed = listing.get(name).or_else(|| topic.original(copies.as_ref()?));
+            let (Some(listed), Some(switch)) = (listed, &topic.entry.switch) else { continue };
             // The source reaches this cluster's epochs when a failback has made it a copy.
             if listed.highest_epoch() >= switch.first_local_epoch {
                 written.remove(name);
                 continue;
             }
+            let Some(ends) = ends.get(name) else { continue };
             let copied = topic.entry.offsets.iter().chain(std::iter::repeat(&0));
             let gains =
                 ends.iter().zip(copied).map(|(end, copied)| end.map_or(0, |end| (end - copied).max(0)));

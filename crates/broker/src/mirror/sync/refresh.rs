@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
-use super::source_reads::{Ends, Listing, ask, list_all};
+use super::source_reads::{Ends, Listing, ask, list_originals};
 use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, users};
 use crate::mirror::source::{SourceError, printable};
@@ -42,8 +42,7 @@ struct RoundInputs {
 impl MirrorCoordinator {
     pub(super) async fn refresh_periodically(self: Arc<Self>) {
         let (mut images, mut history) = (self.context.images(), History::default());
-        let interval =
-            Duration::from_millis(self.context.cluster.layers.load().number(INTERVAL_KEY).unsigned_abs());
+        let interval = self.refresh_interval();
         while let Some(mirror) = self.context.image().mirror(&self.mirror) {
             let inputs = self.round_inputs();
             Box::pin(self.refresh(&mirror, &mut history)).await;
@@ -56,6 +55,10 @@ impl MirrorCoordinator {
                 sleep(PAUSE_MIN).await;
             }
         }
+    }
+
+    pub(super) fn refresh_interval(&self) -> Duration {
+        Duration::from_millis(self.context.cluster.layers.load().number(INTERVAL_KEY).unsigned_abs())
     }
 
     fn round_inputs(&self) -> RoundInputs {
@@ -129,7 +132,7 @@ impl MirrorCoordinator {
     async fn list_source(&self) -> Result<(Arc<AdminClient>, Listing), SourceError> {
         let client = self.source().await?;
         stale_broker::avoid(&client).await?;
-        let listing = list_all(&client).await?;
+        let listing = list_originals(&client, None, &self.context.cluster.id).await?;
         Ok((client, listing))
     }
 

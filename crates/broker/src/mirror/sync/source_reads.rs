@@ -12,7 +12,7 @@ use crate::env::net::BoxFuture;
 use crate::mirror::source::{SourceError, in_time};
 use crate::schema::api::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use crate::schema::api::{MetadataResponse, OffsetForLeaderEpochRequest};
-use crate::schema::mirror::{NameFilter, is_internal_topic};
+use crate::schema::mirror::{NameFilter, is_internal_topic, omit_copies_of};
 use crate::types::{CollectBTree, NodeId, Offset};
 
 /// Longer than the timeout of a connection attempt, whose error names the address.
@@ -41,12 +41,18 @@ pub(in crate::mirror) async fn ask<T>(call: BoxFuture<'_, Result<T, AdminError>>
     Ok(in_time(TIMEOUT, call).await?)
 }
 
-/// The topics that the client may describe.
-pub(super) async fn list_all(client: &AdminClient) -> Result<Listing, SourceError> {
-    listing(ask(Box::pin(client.metadata(None))).await?)
+/// The named topics or all that the client may describe, without the source's copies of the topics of the cluster `own_id`. A mirror
+/// that copied those would bring a topic back after its deletion here.
+pub(super) async fn list_originals(
+    client: &AdminClient,
+    names: Option<&[&str]>,
+    own_id: &str,
+) -> Result<Listing, SourceError> {
+    let request = requests::metadata(names).with_unknown_tagged_fields(omit_copies_of(own_id));
+    listing(ask(Box::pin(client.call(Target::Any, 9..=12, &request))).await?)
 }
 
-/// Unlike [`list_all`], this tells a missing topic from a missing right.
+/// Unlike a listing of all topics, this tells a missing topic from a missing right.
 pub(in crate::mirror) async fn list_named(
     client: &AdminClient,
     target: Target,

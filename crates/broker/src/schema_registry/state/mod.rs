@@ -6,6 +6,7 @@
 mod batches;
 mod bounded_json;
 mod candidate;
+mod clash;
 mod command;
 mod compatibility;
 mod contract;

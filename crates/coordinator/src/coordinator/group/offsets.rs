@@ -116,10 +116,10 @@ pub(super) fn fetch(hard: &Hard, fetch: &OffsetFetch) -> Result<Vec<FetchedTopic
     // A consumer that does not require stable offsets may not know UNSTABLE_OFFSET_COMMIT, but it retries this error.
     let has_placeholder = |topic: &FetchTopic| {
         let stored = |index: &PartitionIndex| hard.offsets.get(&fetch.group, &topic.name, *index);
-        topic.partitions.iter().filter_map(stored).any(|it| it.offset == 0)
+        topic.partitions.iter().filter_map(stored).any(|it| mirror::hold::is_placeholder(hard, &fetch.group, it))
     };
     if !fetch.require_stable
-        && mirror::hold::is_provisional(hard, &fetch.group)
+        && hard.holding_mirror(&fetch.group).is_some()
         && fetch.topics.iter().flatten().any(has_placeholder)
     {
         return Err(ErrorCode::CoordinatorLoadInProgress);
@@ -177,8 +177,7 @@ fn fetched(
         |error| FetchedPartition { index, offset: -1, leader_epoch: -1, metadata: Arc::from(""), error };
     let waits = fetch.require_stable && !Bug::TellsUnstableOffsets.is_planted();
     // A copy may start above offset 0, where a consumer would apply `auto.offset.reset`.
-    let is_placeholder =
-        found.is_some_and(|it| it.offset == 0) && mirror::hold::is_provisional(hard, &fetch.group);
+    let is_placeholder = found.is_some_and(|it| mirror::hold::is_placeholder(hard, &fetch.group, it));
     if waits && (is_placeholder || hard.has_pending(&fetch.group, topic, index)) {
         return none(ErrorCode::UnstableOffsetCommit);
     }

@@ -106,10 +106,8 @@ impl LogRecord for GroupRecord {
             ),
         };
         let value_at = record.encode_to(out)?;
-        if let GroupRecord::Offset { offset: Some(offset), .. } = self
-            && origin::is_copied(offset)
-        {
-            origin::append_mark(out, offset.topic_id);
+        if let GroupRecord::Offset { offset: Some(offset), .. } = self {
+            origin::append_mark(out, offset);
         }
         Ok(value_at)
     }
@@ -164,10 +162,8 @@ fn offset_value(offset: &CommittedOffset) -> wire::OffsetCommitValue {
 }
 
 fn offset_of(value: wire::OffsetCommitValue, bytes: &[u8]) -> CommittedOffset {
-    let expire_timestamp = match origin::has_mark(bytes, &value) {
-        true => origin::COPIED,
-        false => (value.expire_timestamp != -1).then_some(value.expire_timestamp),
-    };
+    let expire_timestamp =
+        origin::mark(bytes, &value).or((value.expire_timestamp != -1).then_some(value.expire_timestamp));
     CommittedOffset {
         offset: value.offset,
         leader_epoch: value.leader_epoch,

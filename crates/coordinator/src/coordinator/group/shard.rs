@@ -13,6 +13,7 @@ use super::config::GroupConfigs;
 use super::consumer::turn::{After, Turn};
 use super::control::state::{CONTROL_TOPIC, Control};
 use super::mirror::hold::MirrorHolds;
+use super::mirror::withheld::Withheld;
 use super::mirror::state::{MIRROR_TOPIC, StoredMirror};
 use super::modern::timers::{Watch, Watches};
 use super::modern::{JOIN_EPOCH, TopicIdPartition};
@@ -246,9 +247,8 @@ impl Shard for GroupShard {
             }
             Command::Sync(mut sync) => match soft.live(hard, &sync.group) {
                 Some(mut group) => {
-                    if hard.is_held(&sync.group) {
-                        control::classic::withhold_partitions(&mut sync);
-                    }
+                    let withheld = Withheld::of(hard, &sync.group);
+                    control::classic::withhold_partitions(&mut sync, &group, cx.cluster, &withheld);
                     Step { timers: &mut soft.timers, cx, out }.sync(&mut group, ticket, sync);
                     soft.put(group);
                 }
@@ -477,7 +477,7 @@ impl Shard for GroupShard {
             }
         }
         if delta.mirroring_changed() {
-            mirror::hold::release_switched(hard, soft, cx, out);
+            mirror::hold::release_switched(hard, soft, cx, Some(delta), out);
         }
         // Other ACLs may change which matches the subscribers are allowed to describe.
         if !delta.topics_created.is_empty() || (delta.others && delta.before.acls() != cx.cluster.acls()) {
@@ -503,7 +503,7 @@ impl Shard for GroupShard {
                 control::log_paused_groups(hard, cx.now);
                 schedule_expiry(soft, cx);
             }
-            Timer::MirrorHolds => return mirror::hold::release_switched(hard, soft, cx, out),
+            Timer::MirrorHolds => return mirror::hold::release_switched(hard, soft, cx, None, out),
             Timer::Control(id) => return control::expired(hard, soft, cx, id, out),
             Timer::Member(id, member, watch) => match hard.groups.get(id) {
                 Some(Group::Consumer(group)) => {
@@ -577,7 +577,7 @@ fn handle_join(
         out.reply(ticket, refuse(ErrorCode::UnknownServerError, &join.member));
         return;
     }
-    if hard.is_held(&join.group) && !control::steerable::may_join_held_group(&join) {
+    if !control::steerable::may_join(&join, cx.cluster, &Withheld::of(hard, &join.group)) {
         mirror::hold::record_deferred_join(hard, soft, &join.group, cx.monotonic);
         // Clients retry this error, so they join when the group is resumed.
         out.reply(ticket, refuse(ErrorCode::CoordinatorLoadInProgress, &join.member));
@@ -663,7 +663,7 @@ fn handle_commit(
     }
     let stored = hard.groups.get(&commit.group);
     let fenced = hard.control(&commit.group).map(|it| control::fence::check_commit(hard, soft, it, &commit));
-    let fenced = fenced.unwrap_or(Ok(())).and_then(|()| mirror::hold::check_commit(hard, soft, &commit));
+    let fenced = fenced.unwrap_or(Ok(())).and_then(|()| mirror::hold::check_commit(hard, soft, cx.cluster, &commit));
     let allowed = fenced.and_then(|()| match stored {
         Some(Group::Consumer(group)) => consumer::offsets::check_commit(group, &commit, cx.cluster),
         Some(Group::Streams(group)) => streams::offsets::check_commit(group, &commit),
@@ -688,7 +688,7 @@ fn handle_commit(
     if commit.generation >= 0 {
         soft.activity.record_rewinds(hard, &commit, cx.now);
     }
-    mirror::hold::move_for_commit(hard, &commit, cx.now, &mut out.records)?;
+    mirror::hold::move_for_commit(hard, cx.cluster, &commit, cx.now, &mut out.records)?;
     if let Some(group) = soft.groups.get_mut(&commit.group)
         && !commit.is_transactional()
     {
@@ -812,12 +812,18 @@ fn handle_streams_heartbeat(
     out: &mut Out,
 ) -> Result<Box<StreamsBeat>, Refusal> {
     let id = &beat.group;
-    if let Some(name) = hard.holding_mirror(id) {
+    let needs_withheld_topic = || {
+        let withheld = Withheld::by_mirrors(hard, id);
+        let is_withheld = |name: &str| withheld.contains_name(cx.cluster, name);
+        beat.topology.as_ref().is_some_and(|it| streams::state::readers(it).keys().any(|name| is_withheld(name)))
+            || hard.streams(id).is_some_and(|it| it.source_topics().any(is_withheld))
+    };
+    if let Some(name) = hard.holding_mirror(id).filter(|_| needs_withheld_topic()) {
         mirror::hold::record_deferred_join(hard, soft, id, cx.monotonic);
         let why = format!("The group waits until it has no members at the source of mirror {name}.");
         return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
     }
-    if hard.is_held(id) {
+    if hard.control(id).is_some_and(Control::is_held) {
         let why = "The group is paused. Resume it with `ottla groups resume`.";
         return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
     }

@@ -205,7 +205,7 @@ impl Hard {
         self.offsets.controls.iter()
     }
 
-    /// True if the group's members are assigned nothing, because it is paused, a pause or seek is in progress, or a mirror holds it.
+    /// True if topics are withheld from the group's members, because it is paused, a pause or seek is in progress, or a mirror holds it.
     pub(super) fn is_held(&self, group: &str) -> bool {
         self.control(group).is_some_and(Control::is_held) || self.holding_mirror(group).is_some()
     }

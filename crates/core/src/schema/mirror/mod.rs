@@ -5,6 +5,7 @@
 mod commands;
 mod filter;
 mod gaps;
+mod origins;
 mod settings;
 mod state;
 mod status;
@@ -12,6 +13,7 @@ mod status;
 pub use commands::*;
 pub use filter::{NameMatcher, is_internal_topic, probe_topic};
 pub use gaps::*;
+pub use origins::*;
 pub use settings::*;
 pub use state::*;
 pub use status::*;

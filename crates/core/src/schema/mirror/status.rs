@@ -25,6 +25,9 @@ pub struct BrokerMirrorReport {
     /// The broker serves ReadMirrorSource and DescribeLogGaps. An older release would close the connection.
     #[serde(default)]
     pub supports_verification: bool,
+    /// The broker hides its copies from the cluster that they come from, so that opposite mirrors may both copy ACLs.
+    #[serde(default)]
+    pub supports_opposite_mirrors: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -116,6 +119,23 @@ pub struct SyncStatus {
     /// The number of offsets, by topic, that the source has above a high watermark that stands still. No consumer can read them yet.
     #[serde(default)]
     pub above_high_watermark: BTreeMap<String, i64>,
+    /// The groups, by name, whose offsets on the source's copies of local topics are not copied back.
+    #[serde(default)]
+    pub groups_not_copied_back: BTreeMap<String, SkippedGroup>,
+    #[serde(default)]
+    pub schemas: SchemaComparison,
+}
+
+/// How the source's schema registry relates to this cluster's, if neither is a copy of the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SchemaComparison {
+    /// The number of ids that name one schema at the source and another one here.
+    pub clashes: usize,
+    /// The first few of those ids.
+    pub first_ids: Vec<i32>,
+    /// Why the last comparison failed. The other fields are then those of the one before.
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -261,12 +261,21 @@ async fn committed(
 }
 
 async fn committed_at(site: &Site, target: Target, names: &[&str]) -> Result<OffsetsByGroup, AdminError> {
-    let version = site.version::<OffsetFetchRequest>(target, 7..=8).await?;
-    let (fetch, mut responses) = (OffsetFetch::new(version, names, false), Vec::new());
+    let version = site.version::<OffsetFetchRequest>(target, 7..=9).await?;
+    let (fetch, mut responses) = (OffsetFetch::new(version, names, false).with_origins(version), Vec::new());
     for request in &fetch.requests {
         responses.push(site.call(target, version..=version, request).await?);
     }
-    Ok(fetch.results(responses).into_iter().map(|(name, found)| (name, offsets(found))).collect_btree())
+    let origins = OffsetFetch::origins(&responses)?;
+    let own = fetch.results(responses).into_iter().map(|(name, mut found)| {
+        if let (Ok(found), Some(origins), Some(cluster_id)) =
+            (&mut found, origins.get(&name), &site.mirrored_by)
+        {
+            found.retain(|it| !origins.is_copied_from(cluster_id, &it.topic, it.partition));
+        }
+        (name, offsets(found))
+    });
+    Ok(own.collect_btree())
 }
 
 fn offsets(found: GroupOffsets) -> Result<Offsets, AdminError> {

@@ -79,7 +79,7 @@ pub async fn verify(
     let scanning = overview.scanning_brokers();
     let (relays, view) = (Vec::from_iter(overview.verifying_brokers), only(overview.mirrors)?);
     let mut result = Verification::default();
-    let source = match source {
+    let mut source = match source {
         Some(source) => {
             let (found, wanted) =
                 (cluster::describe(source, EndpointType::Broker).await?.id, &view.mirror.source_cluster_id);
@@ -98,6 +98,7 @@ pub async fn verify(
         }
         None => Site::relayed(client, &request.mirror, relays),
     };
+    source.mirrored_by = Some(cluster::describe(client, EndpointType::Broker).await?.id);
     let is_running = view.topics.is_empty() || view.topics.iter().any(|it| it.topic.state.is_copying());
     let wait = if is_running { request.wait } else { Duration::ZERO };
     let verifier = Verifier { client, source, copy: Site::direct(client), view, scanning, request, wait };

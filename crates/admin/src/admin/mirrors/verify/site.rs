@@ -19,6 +19,7 @@ use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::client::Retry;
 use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::schema::messages::mirror::{MirrorResponse, ReadMirrorSourceRequest};
+use crate::schema::mirror::omit_copies_of;
 use crate::types::{ErrorCode, Ms, NodeId, Offset, TopicPartition};
 use crate::wire::guard;
 
@@ -35,6 +36,8 @@ const NO_LEADER: NodeId = -1;
 pub(in crate::admin::mirrors) struct Site {
     clients: Vec<AdminClient>,
     relay: Option<Relay>,
+    /// For a source, the id of the mirror's own cluster. What the source has copied from there is not the mirror's to copy.
+    pub(super) mirrored_by: Option<String>,
     /// By topic and partition.
     leaders: Mutex<BTreeMap<String, Vec<Option<NodeId>>>>,
     /// The topics whose leaders are in doubt.
@@ -76,6 +79,7 @@ impl Site {
         Site {
             clients,
             relay,
+            mirrored_by: None,
             leaders: Mutex::default(),
             stale: Mutex::default(),
             refreshed_at: Default::default(),
@@ -185,7 +189,10 @@ impl Site {
     }
 
     async fn list_once(&self, names: Option<&[String]>) -> Result<Listing, AdminError> {
-        let request = requests::metadata(names).with_include_topic_authorized_operations(true);
+        let mut request = requests::metadata(names).with_include_topic_authorized_operations(true);
+        if let Some(cluster_id) = self.mirrored_by.as_ref().filter(|_| names.is_none()) {
+            request.unknown_tagged_fields = omit_copies_of(cluster_id);
+        }
         let listing = Listing::new(self.call(Target::Any, 9..=12, &request).await?);
         if listing.brokers.is_empty() {
             return Err(AdminError::Unreachable("The cluster lists no brokers".to_owned()));

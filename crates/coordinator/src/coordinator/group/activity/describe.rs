@@ -5,16 +5,25 @@ use std::collections::BTreeMap;
 use super::epochs::is_settled;
 use super::{AWAITED_MEMBERS_MAX, awaited, identity, settle};
 use crate::coordinator::group::classic::{ClassicGroup, Member, State};
+use crate::coordinator::group::mirror::hold;
 use crate::coordinator::group::modern::{LEAVE_STATIC_EPOCH, MemberState};
 use crate::coordinator::group::shard::Soft;
 use crate::coordinator::group::state::{Group, GroupId, Hard};
+use crate::coordinator::group::summary;
+use crate::metadata::MetadataImage;
 use crate::schema::messages::describe_group_activity::{
     AwaitedMember, AwaitedStep, DescribeGroupActivityResponse, GroupHolder, PartitionCommit, TopicCommits,
 };
 use crate::types::{CollectBTree, Ms, PartitionIndex, TopicName};
 
 /// Returns `None` if the group does not exist. The caller must remove the topics that its client may not describe.
-pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<DescribeGroupActivityResponse> {
+pub fn describe(
+    hard: &Hard,
+    soft: &Soft,
+    image: &MetadataImage,
+    id: &GroupId,
+    now: Ms,
+) -> Option<DescribeGroupActivityResponse> {
     let group = hard.groups.get(id)?;
     let mut response = DescribeGroupActivityResponse {
         now_ms: now,
@@ -28,7 +37,10 @@ pub fn describe(hard: &Hard, soft: &Soft, id: &GroupId, now: Ms) -> Option<Descr
             principal: control.principal.clone(),
             since_ms: control.since,
         });
-    } else if let Some(mirror) = hard.holding_mirror(id) {
+    } else if let Some(mirror) = hard.holding_mirror(id)
+        // Members that read only local topics are not held.
+        && (summary::member_count(hard, soft, id) == 0 || hold::is_waiting(hard, soft, image, id))
+    {
         response.set_holder(GroupHolder::Mirror(mirror.into()));
     }
     if let Some(history) = soft.activity.groups.get(id) {

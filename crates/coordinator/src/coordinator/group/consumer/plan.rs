@@ -18,6 +18,7 @@ use crate::coordinator::group::command::Refusal;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::modern::timers::Watch;
 use crate::coordinator::group::modern::{METADATA_REFRESH_MS, Partitions, TopicIdPartition};
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::pattern::Pattern;
@@ -33,8 +34,7 @@ pub(super) struct Plan<'a, 'c> {
     pub(super) new_topics_at: Offset,
     /// True if the expressions were resolved for other principals than those that subscribe to them now.
     pub(super) has_other_subscribers: bool,
-    /// True if an operator withholds all partitions.
-    pub(super) is_held: bool,
+    pub(super) withheld: Withheld,
     pub(super) records: Vec<GroupRecord>,
     pub(super) effects: Effects,
 }
@@ -148,7 +148,7 @@ impl Plan<'_, '_> {
         if bump || self.live.is_stale(epoch, self.cx.monotonic) {
             let without: Vec<&Member> = before.member().map(|member| &**member).into_iter().collect();
             let topics = subscribed_topics(self.group, &without, Some(&member.subscription));
-            let metadata_hash = target::metadata_hash(&topics, self.cx.cluster, self.is_held);
+            let metadata_hash = target::metadata_hash(&topics, self.cx.cluster, &self.withheld);
             bump |= metadata_hash != self.group.epochs.metadata_hash;
             if bump {
                 epoch += 1;
@@ -176,7 +176,7 @@ impl Plan<'_, '_> {
         let target = if epoch > target_epoch && may_assign {
             target_epoch = epoch;
             let changed = Changed { member: (id, &*member), replaces };
-            let (when, available) = ((epoch, self.cx.now, self.is_held), &self.cx.config.consumer.assignors);
+            let (when, available) = ((epoch, self.cx.now, &self.withheld), &self.cx.config.consumer.assignors);
             target::compute(
                 self.id,
                 self.group,

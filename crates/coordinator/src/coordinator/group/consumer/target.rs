@@ -9,6 +9,7 @@ use super::state::ConsumerGroup;
 use super::tombstones::record;
 use crate::coordinator::group::assign::{self, Assignor, Candidate, Sizes};
 use crate::coordinator::group::classic::MemberId;
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::modern::{Partitions, hash};
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
@@ -59,10 +60,15 @@ pub(super) struct Changed<'a> {
 pub(in super::super) fn metadata_hash(
     topics: &BTreeSet<TopicName>,
     image: &MetadataImage,
-    is_held: bool,
+    withheld: &Withheld,
 ) -> i64 {
     let hash = hash::group_hash(topics.iter(), image);
-    if is_held { !hash } else { hash }
+    if withheld.is_nothing() {
+        return hash;
+    }
+    // The target must also change when a hold releases one of the topics.
+    let assigned = topics.iter().filter(|name| !withheld.contains_name(image, name));
+    !hash.wrapping_add(hash::group_hash(assigned, image))
 }
 
 /// The assignor that most of `votes` are for; of equals the first that the broker has.
@@ -95,7 +101,7 @@ pub(super) fn compute(
     id: &GroupId,
     group: &ConsumerGroup,
     changed: &Changed<'_>,
-    (epoch, now, is_held): (i32, Ms, bool),
+    (epoch, now, withheld): (i32, Ms, &Withheld),
     available: &[Assignor],
     image: &MetadataImage,
     records: &mut Vec<GroupRecord>,
@@ -111,7 +117,10 @@ pub(super) fn compute(
     let mut sizes = Sizes::new();
     let mut candidates = Vec::with_capacity(members.len());
     for &(id, member, had_by) in &members {
-        let topics = if is_held { Arc::default() } else { ids.of(&member.subscription) };
+        let mut topics = ids.of(&member.subscription);
+        if !withheld.is_nothing() {
+            topics = topics.iter().copied().filter(|topic| !withheld.contains(image, *topic)).collect();
+        }
         for &topic in topics.iter() {
             if let (false, Some(found)) = (sizes.contains_key(&topic), image.topics().get_by_id(topic)) {
                 sizes.insert(topic, found.iter().count() as i32);

@@ -15,6 +15,7 @@ use crate::coordinator::group::classic::{ClassicGroup, MemberId};
 use crate::coordinator::group::command::Command;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::modern::timers::{Watch, Watches};
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::state::{GroupId, Hard};
@@ -66,7 +67,7 @@ impl Turn<'_, '_> {
             live,
             new_topics_at,
             has_other_subscribers,
-            is_held: self.hard.is_held(id),
+            withheld: Withheld::of(self.hard, id),
             records,
             effects,
         };
@@ -149,7 +150,7 @@ impl Turn<'_, '_> {
             }
         }
         let topics = subscribed_topics(group, &members, None);
-        let metadata_hash = metadata_hash(&topics, self.cx.cluster, self.hard.is_held(id));
+        let metadata_hash = metadata_hash(&topics, self.cx.cluster, &Withheld::of(self.hard, id));
         let epoch = group.epochs.group + 1;
         records.push(record(id, Change::Epoch(Some((epoch, metadata_hash)))));
         if gone.len() == group.members().len() {
@@ -225,7 +226,7 @@ impl Turn<'_, '_> {
             topics.extend(found);
             records.push(resolved);
         }
-        let metadata_hash = metadata_hash(&topics, self.cx.cluster, self.hard.is_held(id));
+        let metadata_hash = metadata_hash(&topics, self.cx.cluster, &Withheld::of(self.hard, id));
         if bump || metadata_hash != group.epochs.metadata_hash {
             records.push(record(id, Change::Epoch(Some((group.epochs.group + 1, metadata_hash)))));
         }

@@ -4,20 +4,30 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::coordinator::group::classic::Member;
+use crate::coordinator::group::classic::{ClassicGroup, Member};
 use crate::coordinator::group::command::Sync;
 use crate::coordinator::group::consumer::protocol::{self, decode_assignment};
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::Hard;
+use crate::metadata::MetadataImage;
 use crate::types::{CollectBTree, PartitionIndex};
 
 type NamedPartitions = BTreeSet<(String, PartitionIndex)>;
 
-/// Replaces the leader's assignments with empty ones. Java clients fail on zero bytes, so each is encoded in full.
-pub(in super::super) fn withhold_partitions(sync: &mut Sync) {
+/// Removes the withheld topics from the leader's assignments. Java clients fail on zero bytes, so each is encoded in full.
+pub(in super::super) fn withhold_partitions(
+    sync: &mut Sync,
+    group: &ClassicGroup,
+    image: &MetadataImage,
+    withheld: &Withheld,
+) {
+    if withheld.is_nothing() || (matches!(withheld, Withheld::Copies(_)) && !group.is_of_consumers()) {
+        return;
+    }
     for (_, bytes) in &mut sync.assignments {
         let (version, mut assignment) = decode_assignment(bytes).unwrap_or_default();
-        assignment.assigned_partitions.clear();
+        assignment.assigned_partitions.retain(|it| !withheld.contains_name(image, &it.topic));
         let mut encoded = BytesMut::new();
         encoded.put_i16(version);
         *bytes =

@@ -18,7 +18,7 @@ pub(super) mod state;
 pub(super) mod steerable;
 mod steps;
 
-pub(super) use ownership::owners;
+pub(super) use ownership::has_owners;
 pub(super) use state::{Control, Phase};
 pub use steps::{ControlOutcome, ControlRequest, handle};
 pub(super) use steps::{expired, forget, loaded, log_paused_groups, reassign_for_mirror};

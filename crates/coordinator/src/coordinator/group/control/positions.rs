@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::Control;
 use super::classic::owned_partitions;
 use crate::coordinator::group::command::Refusal;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::consumer::protocol;
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::modern::TopicIdPartition;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::shard::Soft;
@@ -53,7 +55,7 @@ pub fn survey(
     action: ControlAction,
 ) -> Survey {
     let is_needed = match action {
-        ControlAction::Hold => !hard.is_held(id),
+        ControlAction::Hold => !hard.control(id).is_some_and(Control::is_held),
         ControlAction::Seek | ControlAction::Cancel | ControlAction::Resume => hard.is_held(id),
         ControlAction::Check | ControlAction::Wait | ControlAction::Pause => false,
     };
@@ -81,10 +83,6 @@ fn all_subscribed_partitions(
     cx: &Cx<'_, GroupConfigs>,
     id: &GroupId,
 ) -> Vec<SurveyedPartition> {
-    // The source decides the offsets of a group that a mirror holds.
-    if hard.holding_mirror(id).is_some() {
-        return Vec::new();
-    }
     let topics = cx.cluster.topics();
     let (mut names, mut owners) = (BTreeSet::<TopicName>::new(), BTreeMap::<TopicIdPartition, Client>::new());
     if let Some(group) = hard.consumer(id) {
@@ -108,7 +106,11 @@ fn all_subscribed_partitions(
         }
     });
     let mut partitions = Vec::new();
-    for topic in names.iter().filter_map(|name| topics.get(name)) {
+    // The source decides the offsets on the topics that a mirror withholds.
+    let withheld = Withheld::by_mirrors(hard, id);
+    for topic in
+        names.iter().filter_map(|name| topics.get(name)).filter(|it| !withheld.contains(cx.cluster, it.id))
+    {
         let is_valid =
             |it: &&CommittedOffset| it.offset >= 0 && (it.topic_id.is_nil() || it.topic_id == topic.id);
         for (index, partition) in topic.iter() {

@@ -231,7 +231,7 @@ impl TestShard {
     }
 
     pub(in super::super) fn activity(&self) -> DescribeGroupActivityResponse {
-        activity::describe(&self.hard, &self.soft, &"g".into(), self.now).unwrap()
+        activity::describe(&self.hard, &self.soft, &self.image, &"g".into(), self.now).unwrap()
     }
 
     pub(in super::super) fn join_share_group(&mut self) {

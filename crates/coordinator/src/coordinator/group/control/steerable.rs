@@ -4,8 +4,10 @@ use crate::coordinator::group::classic::group::CONSUMER_PROTOCOL_TYPE;
 use crate::coordinator::group::classic::{ClassicGroup, Member};
 use crate::coordinator::group::command::{Join, Refusal};
 use crate::coordinator::group::consumer::protocol::{self, decode_assignment};
+use crate::coordinator::group::mirror::withheld::{Withheld, consumer_subscribes};
 use crate::coordinator::group::shard::Soft;
 use crate::coordinator::group::state::{Group, GroupId, Hard};
+use crate::metadata::MetadataImage;
 use crate::telemetry::text::shortened;
 use crate::types::{ErrorCode, Ms};
 
@@ -76,8 +78,17 @@ fn member_obstacle(member: &Member, assignor: Option<&str>) -> Option<String> {
     })
 }
 
-/// False for a client that would not stop at an empty assignment. It has to wait until the group is resumed.
-pub(in super::super) fn may_join_held_group(join: &Join) -> bool {
-    &*join.protocol_type == CONSUMER_PROTOCOL_TYPE
-        && join.protocols.iter().all(|it| &*it.name != STREAMS_ASSIGNOR)
+/// False for a client that would use a withheld topic although its assignment lacks it. It has to wait until the hold ends.
+pub(in super::super) fn may_join(join: &Join, image: &MetadataImage, withheld: &Withheld) -> bool {
+    let is_consumer = &*join.protocol_type == CONSUMER_PROTOCOL_TYPE;
+    let is_steerable = is_consumer && join.protocols.iter().all(|it| &*it.name != STREAMS_ASSIGNOR);
+    match withheld {
+        Withheld::Nothing => true,
+        Withheld::All => is_steerable,
+        Withheld::Copies(_) => {
+            is_steerable
+                || !is_consumer
+                || !consumer_subscribes(&join.protocols, &|name| withheld.contains_name(image, name))
+        }
+    }
 }

@@ -12,6 +12,7 @@ use crate::coordinator::group::classic::{State, Step};
 use crate::coordinator::group::command::{CommitTopic, OffsetCommit, Refusal};
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::consumer::{self, Assigned, Change, ConsumerGroup, ConsumerRecord};
+use crate::coordinator::group::mirror::withheld::Withheld;
 use crate::coordinator::group::modern::Partitions;
 use crate::coordinator::group::offsets;
 use crate::coordinator::group::record::{GroupRecord, fit_together};
@@ -90,7 +91,7 @@ pub fn handle(
                 positions::store(&id, &partitions, &starts, steering.cx.now, &mut steering.out.records);
             tracing::info!("Revoking the partitions of group {id} for a pause or seek by {principal}");
             steering.store(Some(Control { phase: Phase::Holding, token, since: steering.cx.now, principal }));
-            steering.reassign(true, RebalanceCause::OperatorHold);
+            steering.reassign(&Withheld::All, RebalanceCause::OperatorHold);
         }
         // The response to the first attempt was lost.
         ControlAction::Seek if own.is_some_and(|it| it.phase == Phase::Fencing) => {}
@@ -166,7 +167,9 @@ impl Steering<'_, '_> {
         topics: Vec<CommitTopic>,
         starts: &Starts,
     ) -> Result<Vec<OffsetWarning>, Refusal> {
-        if let Some(mirror) = self.hard.holding_mirror(self.id) {
+        let withheld = Withheld::by_mirrors(self.hard, self.id);
+        let names_withheld_topic = topics.iter().any(|it| withheld.contains(self.cx.cluster, it.id));
+        if let Some(mirror) = self.hard.holding_mirror(self.id).filter(|_| names_withheld_topic) {
             let why = format!(
                 "Mirror {mirror} copies the group's offsets. No offset was changed. Move them at the source"
             );
@@ -203,7 +206,7 @@ impl Steering<'_, '_> {
             self.store(Some(Control { phase: Phase::PausedAfterSeek, ..held.clone() }));
         } else {
             self.store(Some(Control { phase: Phase::Fencing, ..held.clone() }));
-            self.reassign(false, RebalanceCause::OperatorSeek);
+            self.reassign(&withheld, RebalanceCause::OperatorSeek);
         }
         Ok(warnings)
     }
@@ -224,7 +227,7 @@ impl Steering<'_, '_> {
         let fence =
             (held.phase == Phase::PausedAfterSeek).then(|| Control { phase: Phase::Fencing, ..held.clone() });
         self.store(fence);
-        self.reassign(self.hard.holding_mirror(self.id).is_some(), RebalanceCause::OperatorResume);
+        self.reassign(&Withheld::by_mirrors(self.hard, self.id), RebalanceCause::OperatorResume);
         warnings
     }
 
@@ -234,10 +237,10 @@ impl Steering<'_, '_> {
 
     /// Starts the rebalance that takes the partitions away or gives them back. If the group is empty, the retention of its offsets
     /// starts again instead, so that they do not expire as soon as a long pause ends.
-    fn reassign(&mut self, is_held: bool, cause: RebalanceCause) {
+    fn reassign(&mut self, withheld: &Withheld, cause: RebalanceCause) {
         let (hard, now) = (self.hard, self.cx.now);
         if let Some(group) = hard.consumer(self.id) {
-            return self.reassign_consumer_group(group, is_held, cause);
+            return self.reassign_consumer_group(group, withheld, cause);
         }
         let (Some(stored), Some(mut group)) = (hard.classic(self.id), self.soft.live(hard, self.id)) else {
             return;
@@ -256,18 +259,22 @@ impl Steering<'_, '_> {
         self.soft.put(group);
     }
 
-    fn reassign_consumer_group(&mut self, group: &ConsumerGroup, is_held: bool, cause: RebalanceCause) {
+    fn reassign_consumer_group(&mut self, group: &ConsumerGroup, withheld: &Withheld, cause: RebalanceCause) {
         let now = self.cx.now;
         if group.members().len() == 0 {
             return self.change(Change::TargetEpoch(Some((group.epochs.target, now))));
         }
         let epoch = group.epochs.group + 1;
-        let hash = consumer::metadata_hash(&group.subscribed_topics(), self.cx.cluster, is_held);
-        self.change(Change::Epoch(Some((epoch, hash))));
-        if is_held {
-            for (id, _) in group.targets().iter().filter(|(_, target)| !target.is_empty()) {
-                self.change(Change::Target(id.clone(), Some(Partitions::none())));
+        let (topics, image) = (group.subscribed_topics(), self.cx.cluster);
+        self.change(Change::Epoch(Some((epoch, consumer::metadata_hash(&topics, image, withheld)))));
+        for (id, target) in group.targets() {
+            let kept: Partitions = target.iter().filter(|it| !withheld.contains(image, it.0)).collect();
+            if kept != *target {
+                self.change(Change::Target(id.clone(), Some(kept)));
             }
+        }
+        // If some topics are left to assign, the next heartbeat computes their target.
+        if !withheld.is_nothing() && topics.iter().all(|it| withheld.contains_name(image, it)) {
             self.change(Change::TargetEpoch(Some((epoch, group.epochs.assigned_at))));
         }
         self.soft.activity.record_epoch(
@@ -278,17 +285,17 @@ impl Steering<'_, '_> {
     }
 }
 
-/// Starts the rebalance at the beginning or the end of a mirror's hold. It changes nothing while an operator holds the group too.
+/// Starts the rebalance after a change of what mirrors withhold. It changes nothing while an operator holds the group too.
 pub(in super::super) fn reassign_for_mirror(
     hard: &Hard,
     soft: &mut Soft,
     cx: &mut Cx<'_, GroupConfigs>,
     id: &GroupId,
-    is_held: bool,
+    withheld: &Withheld,
     out: &mut Output<GroupShard>,
 ) {
     if !hard.control(id).is_some_and(Control::is_held) {
-        Steering { id, hard, soft, cx, out }.reassign(is_held, RebalanceCause::Other);
+        Steering { id, hard, soft, cx, out }.reassign(withheld, RebalanceCause::Other);
     }
 }
 

@@ -6,28 +6,29 @@ use super::rpc::{
     ByPartition, GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall, StoredOffset,
     UnheldGroup,
 };
+use super::withheld::{Withheld, subscribes};
 use super::{Accuracy, GroupMirror, MirrorPhase, hold, origin, state};
 use crate::coordinator::group::activity::NON_MEMBER_ACTIVE_MS;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::shard::{GroupShard, Soft};
 use crate::coordinator::group::state::{ClassicMetadata, CommittedOffset, GroupId, Hard};
-use crate::coordinator::group::{control, offsets};
+use crate::coordinator::group::{control, offsets, summary};
 use crate::coordinator::shard::{Cx, Output};
 use crate::metadata::Topic;
 use crate::schema::mirror::{TopicState, TopicVersion};
-use crate::types::{CollectBTree, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{CollectBTree, Ms, NodeId, Offset, PartitionIndex, TopicId};
 
 const TOPIC_CHANGED: &str = "the state of a topic has just changed";
 const GROUP_CHANGED: &str = "the group has just changed in this cluster";
-const TOO_LARGE: &str = "a record exceeds max.message.bytes of __consumer_offsets";
+pub(super) const TOO_LARGE: &str = "a record exceeds max.message.bytes of __consumer_offsets";
 
-struct MirrorCall<'a, 'c> {
-    mirror: &'a str,
-    hard: &'a Hard,
-    soft: &'a mut Soft,
-    cx: &'a mut Cx<'c, GroupConfigs>,
-    out: &'a mut Output<GroupShard>,
+pub(super) struct MirrorCall<'a, 'c> {
+    pub(super) mirror: &'a str,
+    pub(super) hard: &'a Hard,
+    pub(super) soft: &'a mut Soft,
+    pub(super) cx: &'a mut Cx<'c, GroupConfigs>,
+    pub(super) out: &'a mut Output<GroupShard>,
 }
 
 pub fn handle(
@@ -65,6 +66,14 @@ pub fn handle(
                 add_outcome(&mut result, name, outcome);
             }
         }
+        ShardCall::CopyBack(writes) => {
+            for (name, write) in writes {
+                let outcome = shard.copy_back(&name.as_str().into(), write);
+                let outcome =
+                    outcome.map(|it| result.conflicts.extend((!it.is_empty()).then(|| (name.clone(), it))));
+                add_outcome(&mut result, name, outcome);
+            }
+        }
         ShardCall::Rewind(topics) => result.error = shard.rewind(&topics).err().map(str::to_owned),
     }
     result
@@ -78,23 +87,29 @@ fn add_outcome(result: &mut GroupsResult, name: String, outcome: Result<(), &str
 }
 
 impl MirrorCall<'_, '_> {
-    fn state(&self, id: &str) -> Option<&GroupMirror> {
+    pub(super) fn state(&self, id: &str) -> Option<&GroupMirror> {
         self.hard.mirror(id)?.state_in(self.mirror)
     }
 
-    fn offsets(&self, id: &str) -> impl Iterator<Item = &CommittedOffset> {
-        self.hard.offsets.of(id).into_iter().flatten().flat_map(|(_, partitions)| partitions.values())
+    /// It leaves out the offsets that were copied back, which do not show that the group is in use here.
+    pub(super) fn offsets(&self, id: &str) -> impl Iterator<Item = &CommittedOffset> {
+        let all =
+            self.hard.offsets.of(id).into_iter().flatten().flat_map(|(_, partitions)| partitions.values());
+        all.filter(|it| !origin::is_copied_back(it))
     }
 
-    /// The group's offsets on each topic of the mirror.
+    /// The group's offsets on each topic of the mirror, except those that members are assigned during its hold.
     fn own_topics(
         &self,
         id: &str,
     ) -> impl Iterator<Item = (&Topic, &BTreeMap<PartitionIndex, CommittedOffset>)> {
         let image = self.cx.cluster;
+        let withheld = self.is_following(id).then(|| Withheld::by_mirrors(self.hard, id));
         self.hard.offsets.of(id).into_iter().flatten().filter_map(move |(name, partitions)| {
             let topic = image.topics().get(name)?;
-            (image.mirrored_topic(topic.id)?.mirror == self.mirror).then_some((&**topic, partitions))
+            let is_own = image.mirrored_topic(topic.id)?.mirror == self.mirror
+                && withheld.as_ref().is_none_or(|it| it.contains(image, topic.id));
+            is_own.then_some((&**topic, partitions))
         })
     }
 
@@ -115,7 +130,7 @@ impl MirrorCall<'_, '_> {
 
     /// True if a member may own a partition of the topic.
     fn is_read(&self, id: &GroupId, topic: &Topic) -> bool {
-        self.hard.holding_mirror(id).is_none()
+        !Withheld::by_mirrors(self.hard, id).contains(self.cx.cluster, topic.id)
             && hold::member_count(self.hard, self.soft, id, self.cx.monotonic) > 0
             && self.soft.peek(self.hard, id, |live| offsets::is_subscribed(self.hard, id, live, &topic.name))
     }
@@ -132,11 +147,14 @@ impl MirrorCall<'_, '_> {
                 || self.own_topics(id).next().is_none();
         }
         // An operator's seek writes offsets without a commit.
-        let is_untouched = self
-            .hard
-            .mirror(id)
-            .is_some_and(|stored| !stored.has_moved() && self.offsets(id).all(|it| it.at < stored.at));
-        self.is_unused(id) && (is_untouched || self.hard.offsets.of(id).is_none())
+        let is_untouched = self.hard.mirror(id).is_some_and(|stored| {
+            let mut offsets = self.offsets(id);
+            let is_local = |it: &CommittedOffset| {
+                !it.topic_id.is_nil() && self.cx.cluster.mirrored_topic(it.topic_id).is_none()
+            };
+            !stored.has_moved() && offsets.all(|it| it.at < stored.at || is_local(it))
+        });
+        self.is_unused(id) && (is_untouched || self.offsets(id).next().is_none())
     }
 
     fn may_return(&self, id: &GroupId) -> bool {
@@ -153,7 +171,13 @@ impl MirrorCall<'_, '_> {
     }
 
     fn describe(&self, id: &GroupId) -> LocalGroup {
-        let members = hold::member_count(self.hard, self.soft, id, self.cx.monotonic);
+        let is_unaffected =
+            self.is_following(id) && !hold::is_waiting(self.hard, self.soft, self.cx.cluster, id);
+        let members = if is_unaffected {
+            hold::is_joining(self.soft, id, self.cx.monotonic).into()
+        } else {
+            hold::member_count(self.hard, self.soft, id, self.cx.monotonic)
+        };
         LocalGroup {
             version: self.version(id),
             state: self.state(id).cloned(),
@@ -167,17 +191,22 @@ impl MirrorCall<'_, '_> {
     }
 
     fn describe_unheld(&self, id: &GroupId) -> UnheldGroup {
-        let record = self.hard.mirror(id);
+        let (record, image) = (self.hard.mirror(id), self.cx.cluster);
+        let copy = |name: &str| image.mirror_copy(image.topics().id_of(name));
+        let mut committed = self.hard.offsets.of(id).into_iter().flat_map(|it| it.keys());
         let mut group = UnheldGroup {
             has_followed: record.is_some(),
             has_moved: record.is_some_and(|it| it.has_moved()),
-            has_other_topics: self.hard.offsets.of(id).map_or(0, |it| it.len()) > self.own_topics(id).count(),
+            has_other_topics: committed.any(|name| copy(name).is_some_and(|it| it.mirror != self.mirror)),
+            reads_only_local_topics: summary::member_count(self.hard, self.soft, id) > 0
+                && !subscribes(self.hard, self.soft, id, &|name| copy(name).is_some()),
             ..UnheldGroup::default()
         };
         let stored = |it: &CommittedOffset| StoredOffset {
             offset: it.offset,
             version: it.at,
             is_copied: origin::is_copied(it),
+            age_ms: age_ms(it, self.cx.now),
         };
         for (topic, partitions) in self.own_topics(id) {
             let valid = partitions.iter().filter(|(_, it)| is_for(it, topic.id));
@@ -215,12 +244,19 @@ impl MirrorCall<'_, '_> {
         }
         self.check_topics(&write.topics)?;
         // A member that kept its partitions throughout a hold would not fetch the new offsets.
-        let has_tasks = self.hard.streams(id).is_some_and(|it| !it.members().is_empty());
-        if !write.state.is_following() && (has_tasks || !control::owners(self.hard, self.soft, id).is_empty())
-        {
+        let (hard, image) = (self.hard, self.cx.cluster);
+        let has_tasks = || hard.streams(id).is_some() && hold::is_waiting(hard, self.soft, image, id);
+        let has_owners = || control::has_owners(hard, self.soft, id, image, &Withheld::by_mirrors(hard, id));
+        if self.releases_topics(id, &write.state) && (has_tasks() || has_owners()) {
             return Err("its members in this cluster are rebalancing");
         }
         Ok(())
+    }
+
+    /// True if members may be assigned more topics in the state `new`.
+    fn releases_topics(&self, id: &GroupId, new: &GroupMirror) -> bool {
+        !new.is_following()
+            || self.state(id).is_some_and(|it| it.is_following() && !new.switched.is_subset(&it.switched))
     }
 
     fn write(&mut self, id: &GroupId, write: GroupWrite) -> Result<(), &'static str> {
@@ -245,7 +281,8 @@ impl MirrorCall<'_, '_> {
         }
         // A crash may keep only the first records. The hold must cover each copied offset, and not claim more accuracy than they have.
         let held = self.state(id).filter(|it| it.is_following());
-        if held.is_some_and(|it| !write.state.is_following() || write.state.accuracy < it.accuracy) {
+        if held.is_some_and(|it| self.releases_topics(id, &write.state) || write.state.accuracy < it.accuracy)
+        {
             self.out.records.append(&mut records);
         }
         hold::store(self.hard, self.soft, self.cx, id, states, self.out);
@@ -293,12 +330,23 @@ impl MirrorCall<'_, '_> {
         partition: PartitionIndex,
         position: Position,
     ) -> GroupRecord {
+        self.marked_record(id, topic, partition, position, origin::COPIED)
+    }
+
+    pub(super) fn marked_record(
+        &self,
+        id: &GroupId,
+        topic: &Topic,
+        partition: PartitionIndex,
+        position: Position,
+        mark: Option<Ms>,
+    ) -> GroupRecord {
         let offset = Some(CommittedOffset {
             offset: position.offset,
             leader_epoch: position.epoch,
             metadata: position.metadata.into(),
             commit_timestamp: self.cx.now,
-            expire_timestamp: origin::COPIED,
+            expire_timestamp: mark,
             topic_id: topic.id,
             at: -1,
         });
@@ -325,19 +373,32 @@ impl MirrorCall<'_, '_> {
                 readers.entry(id).or_default().insert(topic.id);
                 for (&index, committed) in partitions.iter().filter(|(_, it)| is_for(it, topic.id)) {
                     let end = usize::try_from(index).ok().and_then(|at| mirrored.offsets.get(at));
-                    let Some(&end) = end.filter(|end| committed.offset > **end) else { continue };
-                    let kept = hard.offsets.get(id, name, index).filter(|it| it.offset <= end).map(position);
-                    let rewound =
-                        kept.unwrap_or(Position { offset: end, epoch: -1, metadata: String::new() });
-                    records.push(self.offset_record(id, topic, index, rewound));
+                    let Some(&end) = end else { continue };
+                    let kept = hard.offsets.get(id, name, index).filter(|it| it.offset <= end);
+                    // An offset that stays is marked too. It is older than the switch, and must not be copied back as a commit.
+                    let needs_mark = kept == Some(committed) && committed.expire_timestamp != origin::COPIED;
+                    if committed.offset > end || needs_mark {
+                        let truncated = Position { offset: end, epoch: -1, metadata: String::new() };
+                        records.push(self.offset_record(id, topic, index, kept.map_or(truncated, position)));
+                    }
                 }
             }
         }
         for (id, mut topics) in readers {
             topics.extend(self.state(id).into_iter().flat_map(|it| &it.topics));
             let (phase, accuracy) = (MirrorPhase::Following, Accuracy::Provisional);
-            let state =
-                GroupMirror { mirror: self.mirror.to_owned(), phase, accuracy, topics, is_ready: false };
+            let withheld = Withheld::by_mirrors(hard, id);
+            let is_switched =
+                |it: &TopicId| image.mirror_copy(*it).is_none() && !withheld.contains(image, *it);
+            let switched = topics.iter().copied().filter(is_switched).collect_btree();
+            let state = GroupMirror {
+                mirror: self.mirror.to_owned(),
+                phase,
+                accuracy,
+                topics,
+                switched,
+                is_ready: false,
+            };
             hold::store(hard, self.soft, self.cx, id, vec![state], self.out);
         }
         self.out.records.append(&mut records);
@@ -345,12 +406,16 @@ impl MirrorCall<'_, '_> {
     }
 }
 
+pub(super) fn age_ms(committed: &CommittedOffset, now: Ms) -> Ms {
+    now.saturating_sub(committed.commit_timestamp)
+}
+
 /// False for the offset of an earlier topic with the same name.
-fn is_for(committed: &CommittedOffset, topic: TopicId) -> bool {
+pub(super) fn is_for(committed: &CommittedOffset, topic: TopicId) -> bool {
     committed.topic_id.is_nil() || committed.topic_id == topic
 }
 
-fn position(committed: &CommittedOffset) -> Position {
+pub(super) fn position(committed: &CommittedOffset) -> Position {
     Position {
         offset: committed.offset,
         epoch: committed.leader_epoch,

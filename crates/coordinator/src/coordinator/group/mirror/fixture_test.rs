@@ -46,5 +46,12 @@ pub fn image_with(state: TopicState, other_mirror: &str) -> MetadataImage {
 }
 
 pub fn state(phase: MirrorPhase, accuracy: Accuracy) -> GroupMirror {
-    GroupMirror { mirror: "dr".to_owned(), phase, accuracy, topics: [TOPIC].into(), is_ready: false }
+    GroupMirror {
+        mirror: "dr".to_owned(),
+        phase,
+        accuracy,
+        topics: [TOPIC].into(),
+        switched: [].into(),
+        is_ready: false,
+    }
 }

@@ -3,7 +3,7 @@ use super::GroupMirror;
 use super::MirrorPhase::{self, Following, Moved};
 use super::fixture::{OTHER_TOPIC, TOPIC, image, image_with, state};
 use super::rpc::{GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall};
-use crate::coordinator::group::command::{FetchTopic, OffsetFetch};
+use crate::coordinator::group::command::{ConsumerHeartbeat, FetchTopic, OffsetFetch};
 use crate::coordinator::group::control::test_shard::{TOKEN, TestShard, heartbeat, join};
 use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
@@ -337,4 +337,50 @@ fn the_hold_of_another_mirror_does_not_turn_a_local_commit_into_a_copy() {
     });
     assert_eq!(shard.hard.holding_mirror("g"), Some("second"));
     assert!(!shard.local().unheld.unwrap().offsets[&TOPIC][&0].is_copied);
+}
+
+impl TestShard {
+    /// The mirror `second` holds the group for [`OTHER_TOPIC`], and the topic `t` is writable.
+    fn held_for_other_topic() -> TestShard {
+        let mut shard = TestShard::new();
+        shard.image = image_with(TopicState::Stopped, "second");
+        assert!(shard.write_second(Following, false));
+        shard
+    }
+}
+
+#[test]
+fn a_held_group_is_assigned_its_local_topics_and_commits_on_them() {
+    let mut shard = TestShard::held_for_other_topic();
+    let both = |epoch, owned| ConsumerHeartbeat {
+        names: Some(vec!["other".into(), "t".into()]),
+        ..heartbeat("m", epoch, owned)
+    };
+    assert_eq!(shard.beat(both(0, &[])), (2, vec![0, 1]));
+    shard.commit("m", 2, 7).unwrap();
+    assert_eq!((shard.offset(), shard.hard.holding_mirror("g")), (Some(7), Some("second")));
+    assert!(shard.write_second(Moved, false), "the partitions of a local topic do not delay the move");
+    assert_eq!(shard.beat(both(2, &[0, 1])), (3, vec![0, 1, 0, 1]));
+}
+
+#[test]
+fn a_classic_member_without_a_copy_is_not_held() {
+    for assignor in ["range", "stream"] {
+        let mut shard = TestShard::held_for_other_topic();
+        let (joined, partitions) = shard.rebalance(join("", assignor, &[]), b"");
+        assert_eq!((partitions, &*shard.activity().held_by), (vec![0, 1], ""));
+        shard.commit(&joined.member, joined.generation, 7).unwrap();
+        assert_eq!(shard.hard.holding_mirror("g"), Some("second"));
+    }
+}
+
+#[test]
+fn an_operator_seeks_a_local_topic_of_a_held_group() {
+    let mut shard = TestShard::held_for_other_topic();
+    let (epoch, _) = shard.beat(heartbeat("m", 0, &[]));
+    assert_eq!([Hold, Seek].map(|it| shard.control(it)), [0, 1], "the seek waits for the member");
+    let (epoch, _) = shard.beat(heartbeat("m", epoch, &[0, 1]));
+    let (epoch, _) = shard.beat(heartbeat("m", epoch, &[]));
+    assert_eq!((shard.control(Seek), shard.offset()), (0, Some(5)));
+    assert_eq!(shard.beat(heartbeat("m", epoch, &[])).1, [0, 1]);
 }

@@ -6,12 +6,15 @@
 //! * The hold is a record in the group's own partition, ordered with its offsets. The cluster metadata only reports it.
 
 mod calls;
+mod copy_back;
 pub(super) mod hold;
 pub(super) mod origin;
 pub mod rpc;
 pub(super) mod state;
+pub(super) mod withheld;
 
 pub use calls::handle;
+pub use copy_back::fetch_with_origins;
 pub use state::{Accuracy, GroupMirror, MirrorPhase};
 
 #[cfg(any(test, feature = "sim"))]

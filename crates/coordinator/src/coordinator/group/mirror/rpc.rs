@@ -6,9 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use super::GroupMirror;
 use crate::schema::mirror::TopicVersion;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, Ms, NodeId, Offset, PartitionIndex, TopicId};
 
 pub type ByPartition<T> = BTreeMap<TopicId, BTreeMap<PartitionIndex, T>>;
+
+/// How long a commit without members shows a running consumer. This is twice the default `auto.commit.interval.ms`.
+pub const COMMITTER_ACTIVE_MS: Ms = 10_000;
+
+/// True if the source's commit is the newer one, and the local one does not show a running consumer that uses `assign()`.
+pub fn is_superseded(local_age_ms: Ms, source_age_ms: Ms) -> bool {
+    local_age_ms > source_age_ms.max(COMMITTER_ACTIVE_MS)
+}
 
 #[derive(Serialize, Deserialize)]
 pub enum GroupsCall {
@@ -32,6 +40,8 @@ pub enum ShardCall {
     Write(Vec<(String, GroupWrite)>),
     /// Copies single offsets of groups that the mirror does not hold. Returns the names of the groups that were written.
     CopyOffsets(Vec<(String, OffsetsWrite)>),
+    /// Copies offsets from the source's copies of local topics. Returns the names of the groups that were checked.
+    CopyBack(Vec<(String, CopyBack)>),
     /// Holds the groups of `Truncating` topics, and lowers their offsets to the truncation points.
     Rewind(Vec<TopicVersion>),
 }
@@ -44,6 +54,9 @@ pub struct GroupsResult {
     pub groups: BTreeMap<String, LocalGroup>,
     /// The reason, by group, for each write that did not apply.
     pub rejected: BTreeMap<String, String>,
+    /// By group, the topics on which a local commit keeps a newer offset from being copied back.
+    #[serde(default)]
+    pub conflicts: BTreeMap<String, BTreeSet<TopicId>>,
     /// Set if a shard or a broker is missing from the result.
     pub error: Option<String>,
 }
@@ -60,6 +73,7 @@ impl GroupsResult {
         self.names.extend(other.names);
         self.groups.extend(other.groups);
         self.rejected.extend(other.rejected);
+        self.conflicts.extend(other.conflicts);
         self.error = self.error.or(other.error);
         self
     }
@@ -78,7 +92,7 @@ pub struct LocalGroup {
     /// The log offset of the group's mirror record, or of its newest offset on the mirror's topics.
     pub version: Option<Offset>,
     pub state: Option<GroupMirror>,
-    /// Clients that wait to join count as one member.
+    /// Clients that wait to join count as one member. A held group has none unless one of them waits for a withheld topic.
     pub members: u32,
     /// True if the group follows this mirror, or can begin to without losing a commit.
     pub may_follow: bool,
@@ -100,8 +114,11 @@ pub struct UnheldGroup {
     /// True if a mirror has held the group. Otherwise it may only share its name with the source's group.
     pub has_followed: bool,
     pub has_moved: bool,
-    /// True if the group has offsets on topics outside the mirror.
+    /// True if the group has offsets on the copies of other mirrors.
     pub has_other_topics: bool,
+    /// True if the group has members, and none of them subscribes to a copy.
+    #[serde(default)]
+    pub reads_only_local_topics: bool,
     /// All offsets on the mirror's topics.
     pub offsets: ByPartition<StoredOffset>,
     /// The topics of those offsets that members read.
@@ -115,6 +132,9 @@ pub struct StoredOffset {
     pub version: Offset,
     /// True if its record has the mark of a mirror.
     pub is_copied: bool,
+    /// The time since it was written. An older release reports 0.
+    #[serde(default)]
+    pub age_ms: Ms,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -132,4 +152,19 @@ pub struct GroupWrite {
     pub state: GroupMirror,
     /// The offsets that have changed.
     pub offsets: ByPartition<Position>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct CopyBack {
+    /// True if the source's group has followed this cluster's.
+    pub has_followed: bool,
+    /// By the id of the local topic.
+    pub offsets: ByPartition<SourceCommit>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SourceCommit {
+    pub position: Position,
+    /// The time since a client committed it.
+    pub age_ms: Ms,
 }

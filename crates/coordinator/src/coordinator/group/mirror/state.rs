@@ -19,7 +19,7 @@ const RECORD_TYPE: i16 = 10_001;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorPhase {
-    /// The offsets follow the source, and members are assigned nothing.
+    /// The offsets follow the source, and members are assigned no copy.
     Following,
     /// There is nothing left to follow. No client has committed here, so the group may follow again.
     Released,
@@ -44,6 +44,9 @@ pub struct GroupMirror {
     pub accuracy: Accuracy,
     /// The mirrored topics that the group reads.
     pub topics: BTreeSet<TopicId>,
+    /// While it follows, those of `topics` that are switched and have their final offsets. Members are assigned them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub switched: BTreeSet<TopicId>,
     /// The group could move, but still follows another mirror.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ready: bool,
@@ -65,6 +68,11 @@ pub(in super::super) struct StoredMirror {
 impl GroupMirror {
     pub fn is_following(&self) -> bool {
         self.phase == MirrorPhase::Following
+    }
+
+    /// True if the state only records that the group has continued from the source's offsets, as after they were copied back.
+    pub fn is_dormant(&self) -> bool {
+        self.phase == MirrorPhase::Released && self.topics.is_empty()
     }
 
     /// True until each of the group's topics is switched or deleted.

@@ -104,6 +104,11 @@ impl StreamsGroup {
         !self.members.is_empty() && self.subtopology_reading(topic).is_some()
     }
 
+    /// The topics that its topology reads.
+    pub(in super::super) fn source_topics(&self) -> impl Iterator<Item = &str> {
+        self.readers.keys().map(|name| &**name)
+    }
+
     /// The subtopology that reads a topic.
     pub fn subtopology_reading(&self, topic: &str) -> Option<&str> {
         self.readers.get(topic).map(|subtopology| &**subtopology)
@@ -207,7 +212,7 @@ impl StreamsGroup {
 }
 
 /// The first subtopology that reads each topic.
-fn readers(topology: &Topology) -> BTreeMap<TopicName, SubtopologyId> {
+pub(in super::super) fn readers(topology: &Topology) -> BTreeMap<TopicName, SubtopologyId> {
     let mut readers = BTreeMap::new();
     for subtopology in &topology.subtopologies {
         let id = SubtopologyId::from(subtopology.subtopology_id.as_str());
