@@ -5,6 +5,7 @@ from collections.abc import Callable
 from rig.broker import Broker
 from rig.prometheus import node_get
 from rig.runbook import Runbook
+from rig.schema_registry import Registry, avro_record, enable_registry
 from rig.wait import until
 
 
@@ -69,4 +70,26 @@ def test_mirror_source_written(book: Runbook, new_broker: Callable[[str], Broker
     end = json.loads(book.run("promote"))["topics"][0]["end_offsets"][0]
     assert json.loads(book.run("consume", values={"source:9092": source.bootstrap, "1200": end}))["value"] == "forgotten"
     book.run("delete", append="--yes")
+    book.finish()
+
+
+def test_mirror_schema_clash(book: Runbook, new_broker: Callable[..., Broker]) -> None:
+    source = new_broker("source", start=False)
+    nodes = book.configure(properties={"default.replication.factor": 1})
+    enable_registry(source, *nodes)
+    source.start()
+    book.start("1")
+    for node, subject in ((source, "payments-value"), (nodes[0], "refunds-value")):
+        assert Registry(node).register(subject, avro_record("Event", {"name": subject.removesuffix("-value"), "type": "long"})) == 1
+    book.ottla(f"topics create payments -b {source.bootstrap}")
+    book.ottla(f"produce payments --encode -b {source.bootstrap}", stdin='{"payments": 7}\n')
+    book.ottla(f"mirror create from-a --source {source.bootstrap} --topics payments")
+    until_reported(book, nodes[0], "MIRROR_SCHEMA_CLASH")
+    assert "under 1 id (1)" in book.run("describe")
+    assert json.loads(book.ottla("consume payments --until-end --decode")) == {"refunds": 7}
+    assert json.loads(book.run("consume", values={"east.orders": "payments", "http://site-a:8081": Registry(source).url})) == {"payments": 7}
+    book.run("configs set")
+    book.run("topics delete", append="--yes")
+    book.run("mirror alter")
+    until("the copied registry is in use", lambda: "payments" in book.ottla("consume payments --until-end --decode", status=None))
     book.finish()

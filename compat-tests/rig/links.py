@@ -58,6 +58,8 @@ class Links:
         peers = [*cluster.nodes, None]
         self._links = {(source, target): Link() for source in peers for target in peers}
         self._listeners: list[socket.socket] = []
+        # A client that starts at one of these addresses reaches the brokers over the links too.
+        self.addresses: dict[Broker, str] = {}
         for node in cluster.nodes:
             port, relay_port = free_port(), free_port()
             node.properties["listeners"] += f",REPLICATION://127.0.0.1:{port}"
@@ -65,6 +67,7 @@ class Links:
             node.properties["listener.security.protocol.map"] += ",REPLICATION:PLAINTEXT"
             node.properties["inter.broker.listener.name"] = "REPLICATION"
             node.write_config()
+            self.addresses[node] = f"127.0.0.1:{relay_port}"
             self._listeners.append(socket.create_server(("127.0.0.1", relay_port)))
             threading.Thread(target=self._accept, args=[self._listeners[-1], node, port], daemon=True).start()
 

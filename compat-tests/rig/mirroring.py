@@ -45,10 +45,10 @@ class Site:
     def command(self, arguments: str) -> list[str]:
         return [str(places.OTTLA), *shlex.split(arguments), "-b", self.bootstrap]
 
-    def run(self, arguments: str, stdin: str = "", status: int = 0) -> str:
-        """Runs an ottla command. The output of an expected failure includes standard error."""
+    def run(self, arguments: str, stdin: str = "", status: int | None = 0) -> str:
+        """Runs an ottla command. The output of an expected failure includes standard error. `None` accepts any status."""
         done = subprocess.run(self.command(arguments), input=stdin, capture_output=True, text=True, timeout=330)
-        assert done.returncode == status, f"`ottla {arguments}` exited with {done.returncode}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
+        assert status in (None, done.returncode), f"`ottla {arguments}` exited with {done.returncode}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
         return done.stdout + (done.stderr if status else "")
 
     def json(self, arguments: str, status: int = 0) -> Message:
