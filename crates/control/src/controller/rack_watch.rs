@@ -278,7 +278,7 @@ impl RackWatch {
         for (own, other) in racks().flat_map(|own| racks().map(move |other| (own, other))) {
             for (broker, report) in reports(own).filter(|(_, it)| it.misses(other)) {
                 if reports(other).any(|(_, it)| it.misses(own)) {
-                    let Some((kept, lost)) = decide::choose(facts.image, own, other) else { break };
+                    let Some((kept, lost)) = decide::choose(facts, own, other) else { break };
                     return Some(self.take_out(
                         facts.image,
                         lost,

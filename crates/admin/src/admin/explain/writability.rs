@@ -43,6 +43,18 @@ pub(super) fn write_rejection(facts: &WriteFacts<'_>) -> Option<WriteRejection> 
             runbook: "partition-offline",
         });
     }
+    if facts.leader.is_some_and(|it| it.lacks_racks) {
+        return Some(WriteRejection {
+            code: "UNDER_MIN_RACKS",
+            cause: format!(
+                "The ISR of {name} is in fewer racks than min.insync.racks: acks=all writes fail with NOT_ENOUGH_REPLICAS, and the high \
+                 watermark does not advance."
+            ),
+            topic_cause: "Partitions have an ISR in fewer racks than min.insync.racks, so acks=all writes fail.",
+            remedy: "Bring a replica of another rack into the ISR, or move one there with `ottla cluster balance`.",
+            runbook: "under-min-racks",
+        });
+    }
     let configured = facts.settings.number(MIN_ISR).and_then(|it| it.try_into().ok());
     let is_too_small = configured.is_some_and(|min| isr.len() < effective_min_isr(min, facts.replica_count));
     facts.leader.map_or(is_too_small, |it| it.is_under_min_isr).then(|| WriteRejection {

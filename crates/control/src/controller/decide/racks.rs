@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::brokers::records;
 use super::change::Electorate;
 use super::{Facts, features};
-use crate::config::Props;
+use crate::config::{Props, leader_rack};
 use crate::controller::command::ApiError;
 use crate::metadata::deleted_topics::config_record;
 use crate::metadata::racks::{FEATURE, MIN_RACKS, RackName, RackRules, outage_record};
@@ -93,10 +93,11 @@ pub(in crate::controller) fn needs_waiver(image: &MetadataImage, rack: &str) -> 
 /// Of two racks that cannot reach each other, returns the one that continues and the one that goes out of service. `None` if every
 /// partition can do without the link.
 pub(in crate::controller) fn choose<'a>(
-    image: &MetadataImage,
+    facts: &Facts<'_>,
     one: &'a RackName,
     other: &'a RackName,
 ) -> Option<(&'a RackName, &'a RackName)> {
+    let (image, layers) = (facts.image, facts.layers());
     let (rules, outages) = (RackRules::of(image), image.rack_outages());
     let is_stalled = rules.partitions(image).any(|(_, it, rule)| {
         let is_stalled = |led, needed| rule.is_in(it.leader, led) && rule.needs(&it.isr, needed);
@@ -107,8 +108,9 @@ pub(in crate::controller) fn choose<'a>(
         for ((topic, _), it, rule) in rules.partitions(image) {
             let settings = image.configs().of(&ConfigResource::topic(Arc::clone(topic)));
             only_here += usize::from(!it.isr.is_empty() && it.isr.iter().all(|node| rule.is_in(*node, rack)));
+            let own = settings.get(leader_rack::TOPIC_KEY).map(|it| &**it);
             preferred +=
-                usize::from(settings.get("balance.leader.rack").is_some_and(|it| it.trim() == &**rack));
+                usize::from(leader_rack::of_topic(own, leader_rack::of_cluster(&layers)) == Some(rack));
             led += usize::from(rule.is_in(it.leader, rack));
         }
         // A partition goes offline without the only rack in its ISR, so that outweighs any preference.

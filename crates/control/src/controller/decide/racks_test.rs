@@ -147,7 +147,7 @@ fn a_dead_rack_is_waived_until_it_has_caught_up_and_cannot_lead_before() {
 #[test]
 fn the_preferred_rack_wins_a_cut_once_the_other_has_no_lease() {
     let mut sites = Sites::new();
-    sites.cluster.set(ConfigResource::topic("t"), "balance.leader.rack", "b");
+    sites.cluster.set(ConfigResource::cluster(), "cluster.balance.leader.rack", "b");
     sites.set_link(false);
     sites.pass(LEASE_MS);
     assert_eq!((sites.phases(), sites.cluster.partition().leader), ([Some(OutOfService), None], 1));

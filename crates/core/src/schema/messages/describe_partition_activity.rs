@@ -33,7 +33,7 @@ structure! {
     /// The receiver's replica. The error is `KAFKA_STORAGE_ERROR` if its log is offline, and `REQUEST_TIMED_OUT` if a disk operation
     /// holds its lock. `is_throttled` and `throttles_followers` say whether the follower and the leader rate limit apply to it. Only the
     /// leader sets `is_under_min_isr`, `followers` and `holds`. `is_directory_missing` is true if the metadata places the replica in a log
-    /// directory that the broker no longer has.
+    /// directory that the broker no longer has. `lacks_racks` is true if `is_under_min_isr` is, because of `min.insync.racks`.
     ReplicaActivity {
         partition: i32, [0+];
         error_code: i16, [0+];
@@ -54,6 +54,7 @@ structure! {
         holds: Vec<Hold>, [0+];
         has_missing_files: bool, [0+], tag 0 [0+];
         is_directory_missing: bool, [0+], tag 1 [0+];
+        lacks_racks: bool, [0+], tag 2 [0+];
     }
 }
 

@@ -127,6 +127,7 @@ fn describe_replica(
             activity.is_leader = true;
             activity.is_under_min_isr =
                 leader.check_before_append(&partition.rules(&partition.settings())).is_err();
+            activity.lacks_racks = leader.unmet_rack_rule().is_some();
             let followers = leader.followers().iter().map(|follower| {
                 let [fetched_ms_ago, caught_up_ms_ago] =
                     follower.ms_since_progress(now).map(|ms| ms.unwrap_or(-1));
