@@ -277,7 +277,7 @@ impl AdminClient {
     }
 
     /// Repeats `attempt` while it fails with a retriable error, until the timeout. It must be safe to repeat, and must look leaders and
-    /// coordinators up itself. A network error is retried for only 5 s, unless [`super::awaiting_failover`] has converted it.
+    /// coordinators up itself. A network error is retried for only 5 s, unless `leaders::awaiting_failover` has converted it.
     pub async fn retrying<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, AdminError>,

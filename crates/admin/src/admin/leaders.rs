@@ -81,7 +81,7 @@ pub(super) fn check_partition(
 }
 
 /// Makes [`AdminClient::retrying`] wait for the whole timeout after a network error: the controller needs seconds to replace a dead leader.
-pub fn awaiting_failover(error: AdminError) -> AdminError {
+pub(super) fn awaiting_failover(error: AdminError) -> AdminError {
     match error {
         AdminError::Unreachable(why) | AdminError::Disconnected(why) => {
             KafkaError::new(ErrorCode::NetworkException, why).into()

@@ -55,7 +55,6 @@ pub mod voters;
 
 pub use client::{AdminClient, CLIENT_SOFTWARE_NAME, DEFAULT_CLIENT_ID, Dialed, Dialer, Target};
 pub use error::{AdminError, KafkaError};
-pub use leaders::awaiting_failover;
 pub use routing::CoordinatorKind;
 pub use settings::{Address, ClientSettings};
 

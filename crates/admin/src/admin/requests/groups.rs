@@ -9,7 +9,7 @@ use crate::schema::api::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::schema::api::{ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use crate::schema::mirror::{OFFSET_ORIGINS_EPOCH, OFFSET_ORIGINS_TAG, OffsetOrigins, from_json};
 use crate::schema::text;
-use crate::types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex};
+use crate::types::{CollectBTree, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 
 /// The first version of OffsetFetch for several groups (KIP-709).
 const BATCHED_VERSION: i16 = 8;
@@ -125,8 +125,10 @@ impl OffsetFetch {
             if request.groups.is_empty() {
                 results.insert(request.group_id.to_string(), offsets_of!(response));
             }
+            let returned: BTreeMap<_, _> =
+                response.groups.iter().map(|it| (&it.group_id, it)).collect_btree();
             for OffsetFetchRequestGroup { group_id, .. } in &request.groups {
-                let found = response.groups.iter().find(|it| it.group_id == *group_id);
+                let found = returned.get(group_id);
                 results.insert(
                     group_id.to_string(),
                     found.map_or(Err(ErrorCode::NotCoordinator), |it| offsets_of!(it)),

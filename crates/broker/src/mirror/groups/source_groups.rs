@@ -295,13 +295,9 @@ impl SourceReader<'_> {
             group
                 .hidden_originals
                 .extend(origins.hidden_originals.iter().filter(|it| self.is_writable(**it)));
-            for it in results[name]
-                .as_ref()
-                .map_err(|code| group.error = Some((*code).into()))
-                .into_iter()
-                .flatten()
-            {
-                self.sort_offset(group, it, &origins);
+            match &results[name] {
+                Ok(offsets) => offsets.iter().for_each(|it| self.sort_offset(group, it, &origins)),
+                Err(code) => group.error = Some((*code).into()),
             }
         }
         Ok(())
