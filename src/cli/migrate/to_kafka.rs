@@ -184,8 +184,12 @@ fn check_mirroring(stored: &StoredMetadata, report: &mut Report) {
 
 fn check_racks(stored: &StoredMetadata, report: &mut Report) {
     if stored.image.spans_racks() {
-        let next_step = "Delete min.insync.racks from the files, the cluster and the topics.";
-        report.block("MIN_INSYNC_RACKS", "Kafka does not start while min.insync.racks is above 1.", next_step);
+        let next_step = "Remove min.insync.racks from the files, restart the nodes, and then delete it from the cluster and the topics.";
+        report.block(
+            "MIN_INSYNC_RACKS",
+            "Kafka does not start while min.insync.racks is above 1.",
+            next_step,
+        );
     } else if stored.has_spanned_racks {
         let message = "The metadata log has records of min.insync.racks, and Kafka cannot replay them.";
         report.block("MIN_INSYNC_RACKS", message, WRITE_SNAPSHOT);

@@ -2,7 +2,7 @@
 //!
 //! The outages are in the metadata. The reports and the timers are lost with the leadership, and a new controller only waits longer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::decide::{Facts, racks as decide};
@@ -31,8 +31,27 @@ pub(super) enum RackStep {
 /// A rack that is needed, and none of whose brokers sends heartbeats.
 pub(super) struct Silence {
     pub(super) wait_until: Ms,
-    /// False if it has been silent since this controller took over, which must then not pass the question on.
-    pub(super) has_been_heard: bool,
+    pub(super) handover: Handover,
+}
+
+/// Whether another controller should look for a silent rack.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Handover {
+    Yes,
+    /// The rack has been silent since this controller took over, so the previous one has probably asked for just that.
+    No,
+    /// The same, but this controller reaches only a rack that lacks records, and must not stay there.
+    UnlessRepeated,
+}
+
+/// A fault of the network between two racks that are both alive.
+#[derive(Debug, PartialEq, Eq)]
+enum Cut {
+    Both(RackName, RackName),
+    /// The first rack cannot connect to the second, so its followers cannot fetch from there.
+    OneWay(RackName, RackName),
+    /// The broker cannot reach the rack, although others of its own rack can.
+    Broker(NodeId, RackName),
 }
 
 struct Report {
@@ -63,8 +82,11 @@ pub(super) struct RackWatch {
     static_min_racks: i64,
     /// The feature level may not match the settings.
     has_new_settings: bool,
-    /// The metadata in which no partition was found to wait for a rack or to need a waiver's end. Each such search scans all partitions.
+    /// The metadata and the cuts in which the last step found nothing to do. Each such search scans all partitions.
     scanned: Offset,
+    cuts: Vec<Cut>,
+    /// The racks that could lead a partition that has no leader, while a rack is out of service.
+    awaited: BTreeSet<RackName>,
 }
 
 fn members<'a>(image: &'a MetadataImage, rack: &'a str) -> impl Iterator<Item = &'a Arc<Broker>> {
@@ -87,6 +109,8 @@ impl RackWatch {
             static_min_racks,
             has_new_settings: true,
             scanned: -1,
+            cuts: Vec::new(),
+            awaited: BTreeSet::new(),
         }
     }
 
@@ -118,6 +142,7 @@ impl RackWatch {
             racks.dedup();
             racks.retain(|rack| members(image, rack).next().is_some());
         }
+        self.static_min_racks = self.static_min_racks.max(request.static_min_racks.into());
         self.reports.retain(|_, it| now - it.at <= REPORT_LIFETIME_MS);
         let last = self.reports.remove(&broker.id);
         let own = broker.rack.as_deref().unwrap_or_default();
@@ -150,11 +175,22 @@ impl RackWatch {
             members(image, rack).filter(|it| !it.fenced).filter_map(|it| facts.live.heard_at(it.id)).max();
         let since = heard_at.unwrap_or(self.active_since);
         let is_silent = heard_at.is_none_or(|at| now - at >= facts.live.lease_ms_max() / 2);
+        let is_waived_here = |(other, (outage, _)): (&RackName, &(RackOutage, Ms))| {
+            **other != *rack
+                && outage.phase != RackPhase::Restored
+                && self.reports_of(facts, other).next().is_some()
+        };
+        let is_with_waived = self.outages.iter().any(is_waived_here);
         let is_awaited = is_silent
             && now < since + SILENCE_MS
-            && other_active(image, rack).next().is_some()
+            && (is_with_waived || other_active(image, rack).next().is_some())
             && RackRules::of(image).partitions(image).any(|(_, it, rule)| rule.needs(&it.isr, rack));
-        is_awaited.then_some(Silence { wait_until: since + SILENCE_MS, has_been_heard: heard_at.is_some() })
+        let handover = match heard_at {
+            Some(_) => Handover::Yes,
+            None if is_with_waived => Handover::UnlessRepeated,
+            None => Handover::No,
+        };
+        is_awaited.then_some(Silence { wait_until: since + SILENCE_MS, handover })
     }
 
     /// The next change, if one is due. Each is decided on the metadata that the one before has left.
@@ -175,12 +211,18 @@ impl RackWatch {
         racks.extend(self.outages.keys());
         racks.sort_unstable();
         racks.dedup();
-        let step = racks
-            .iter()
-            .find_map(|rack| self.advance(facts, rack))
-            .or_else(|| self.resolve_cut(facts, &racks));
+        let is_unscanned = self.scanned != image.offset();
+        if is_unscanned && self.outages.values().any(|it| it.0.phase == RackPhase::OutOfService) {
+            self.awaited = decide::awaited_racks(image);
+        }
+        let cuts = self.find_cuts(facts, &racks);
+        let step = racks.iter().find_map(|rack| self.advance(facts, rack)).or_else(|| {
+            cuts.iter()
+                .filter(|cut| is_unscanned || !self.cuts.contains(cut))
+                .find_map(|cut| self.resolve(facts, cut))
+        });
         if step.is_none() {
-            self.scanned = image.offset();
+            (self.scanned, self.cuts) = (image.offset(), cuts);
         }
         step
     }
@@ -213,8 +255,9 @@ impl RackWatch {
                 let hold_ms =
                     failures.checked_sub(2).map_or(0, |more| HOLD_MS << more.min(HOLD_DOUBLINGS_MAX));
                 let is_back = self.reports_of(facts, rack).any(|(_, report)| {
-                    now - report.at < age
-                        && report.connected_since.is_some_and(|since| report.at - since >= hold_ms)
+                    let is_stable = report.connected_since.is_some_and(|since| report.at - since >= hold_ms);
+                    // Holding back the only copies of a partition would keep it offline.
+                    now - report.at < age && (is_stable || self.awaited.contains(rack))
                 });
                 (is_back || !has_peer || !is_registered).then(|| {
                     tracing::info!("Rack {rack} may return to service. min.insync.racks applies to each partition again as it catches up");
@@ -269,36 +312,47 @@ impl RackWatch {
         )])
     }
 
-    /// Acts on the reports of racks that cannot reach each other. Only a report from each side shows that both are alive.
-    fn resolve_cut(&self, facts: &Facts<'_>, racks: &[&RackName]) -> Option<RackStep> {
+    /// A rack's silence alone shows no cut, because it may be dead. So each case needs a current report from it.
+    fn find_cuts(&self, facts: &Facts<'_>, racks: &[&RackName]) -> Vec<Cut> {
         let is_serving =
             |rack: &RackName| self.outages.get(rack).is_none_or(|it| it.0.phase != RackPhase::OutOfService);
         let racks = || racks.iter().copied().filter(|rack| is_serving(rack));
         let reports = |rack| self.reports_of(facts, rack).filter(|(broker, _)| broker.is_active());
+        let mut cuts = Vec::new();
         for (own, other) in racks().flat_map(|own| racks().map(move |other| (own, other))) {
-            for (broker, report) in reports(own).filter(|(_, it)| it.misses(other)) {
-                if reports(other).any(|(_, it)| it.misses(own)) {
-                    let Some((kept, lost)) = decide::choose(facts, own, other) else { break };
-                    return Some(self.take_out(
-                        facts.image,
-                        lost,
-                        &format!("it and rack {kept} cannot reach each other"),
-                    ));
-                }
-                let is_exception = reports(own)
-                    .any(|(_, it)| it.reaches(other) && report.cut_since.is_some_and(|at| it.at > at));
-                let records =
-                    if is_exception { decide::replace_leader(facts, broker.id, other) } else { Vec::new() };
-                if !records.is_empty() {
-                    tracing::warn!(
-                        "Moving {} leaders off broker {}: it cannot reach rack {other}, which other brokers of its rack can",
-                        records.len(),
-                        broker.id
-                    );
-                    return Some(RackStep::Write(records));
-                }
+            let missing: Vec<_> = reports(own).filter(|(_, it)| it.misses(other)).collect();
+            let Some(since) = missing.iter().filter_map(|(_, it)| it.cut_since).max() else { continue };
+            if reports(other).any(|(_, it)| it.misses(own)) {
+                cuts.push(Cut::Both(Arc::clone(own), Arc::clone(other)));
+            } else if reports(own).any(|(_, it)| it.reaches(other) && it.at > since) {
+                cuts.extend(missing.iter().map(|(broker, _)| Cut::Broker(broker.id, Arc::clone(other))));
+            } else if reports(other).any(|(_, it)| it.reaches(own) && it.at > since + REPORT_LIFETIME_MS) {
+                cuts.push(Cut::OneWay(Arc::clone(own), Arc::clone(other)));
             }
         }
-        None
+        cuts
+    }
+
+    /// `None` if every partition can do without the link.
+    fn resolve(&self, facts: &Facts<'_>, cut: &Cut) -> Option<RackStep> {
+        let image = facts.image;
+        match cut {
+            // The reverse is in the list too.
+            Cut::Both(one, other) => decide::is_stalled(image, one, other).then(|| {
+                let (kept, lost) = decide::choose(facts, one, other);
+                self.take_out(image, lost, &format!("it and rack {kept} cannot reach each other"))
+            }),
+            Cut::OneWay(lost, kept) => decide::is_stalled(image, kept, lost)
+                .then(|| self.take_out(image, lost, &format!("it cannot connect to rack {kept}"))),
+            Cut::Broker(broker, rack) => {
+                let records =
+                    Some(decide::replace_leader(facts, *broker, rack)).filter(|it| !it.is_empty())?;
+                let count = records.len();
+                tracing::warn!(
+                    "Moving {count} leaders off broker {broker}: it cannot reach rack {rack}, which other brokers of its rack can"
+                );
+                Some(RackStep::Write(records))
+            }
+        }
     }
 }

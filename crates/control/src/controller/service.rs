@@ -124,6 +124,7 @@ fn create(env: &Env, quorum: Quorum, config: ControllerConfig) -> (Controller, C
         env: env.clone(),
         outage: Outage::at_start(2 * millis(config.session_timeout_ms)),
         last_active: None,
+        handed_over_at: None,
         queue: queue.downgrade(),
         started: Instant::now(),
         rng: env.seeds.rng(),
@@ -150,6 +151,8 @@ struct Controller {
     outage: Outage,
     /// The epoch in which this controller was last active, its sessions then, and for how long it was active.
     last_active: Option<(LeaderEpoch, Liveness, Duration)>,
+    /// When this controller last asked another to look for a silent rack.
+    handed_over_at: Option<Instant>,
     quorum: Quorum,
     leadership: watch::Receiver<Leadership>,
     config: ControllerConfig,

@@ -56,6 +56,8 @@ enum Shows {
     Balancing,
     /// In the next diagnosis, which reads it from the layers; has tests of its own.
     Health,
+    /// In the rule that leaders apply to their ISR; has tests of its own.
+    Racks,
     /// It is refused, for listeners do not change while the node runs.
     Refused,
 }
@@ -123,6 +125,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("metrics.consumer.lag.interval.ms", "1000", Shows::Metrics),
     ("metrics.consumer.lag.max.series", "10", Shows::Metrics),
     ("metrics.kafka.exporter.enable", "false", Shows::Metrics),
+    ("min.insync.racks", "1", Shows::Racks),
     ("min.insync.replicas", "2", Shows::Partition),
     ("num.recovery.threads.per.data.dir", "3", Shows::NextStart),
     ("num.replica.fetchers", "2", Shows::Fetchers),
@@ -193,7 +196,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::Metrics
         | Shows::Tiering
         | Shows::Balancing
-        | Shows::Health
+        | Shows::Health | Shows::Racks
         | Shows::Refused => String::new(),
     }
 }
@@ -216,7 +219,7 @@ fn what_changes_while_the_node_runs_is_seen() {
             let per_broker = broker::update_mode(key) == Some(Update::PerBroker);
             // All brokers must have the same while eligible leader replicas are on, and some value.
             let is_min_isr = *key == "min.insync.replicas";
-            let of_all = is_min_isr || matches!(shows, Shows::Balancing | Shows::Health);
+            let of_all = is_min_isr || matches!(shows, Shows::Balancing | Shows::Health | Shows::Racks);
             let take_back = if is_min_isr { (*key, SET, "1") } else { (*key, DELETE, "") };
             for broker in if per_broker {
                 &["1"][..]

@@ -75,10 +75,12 @@ pub(in crate::controller) fn follow_settings(image: &MetadataImage) -> Option<Ve
     (is_used != image.spans_racks()).then(|| outages.chain([level.into()]).collect())
 }
 
-/// True if a partition with a replica in `rack` has too few racks in its ISR.
+/// True if a partition with a replica in `rack` has a leader, and too few racks in its ISR.
 pub(in crate::controller) fn is_missed(image: &MetadataImage, rack: &str) -> bool {
     let rules = RackRules::of(image);
-    rules.partitions(image).any(|(_, it, rule)| rule.covers(&it.replicas, rack) && !rule.is_met(&it.isr))
+    rules.partitions(image).any(|(_, it, rule)| {
+        it.leader != NO_LEADER && rule.covers(&it.replicas, rack) && !rule.is_met(&it.isr)
+    })
 }
 
 /// True if a partition would accept no writes without the waiver of `rack`, now or when it has a leader again.
@@ -90,19 +92,28 @@ pub(in crate::controller) fn needs_waiver(image: &MetadataImage, rack: &str) -> 
     })
 }
 
-/// Of two racks that cannot reach each other, returns the one that continues and the one that goes out of service. `None` if every
-/// partition can do without the link.
+/// The racks with a replica that could lead a partition which has no leader.
+pub(in crate::controller) fn awaited_racks(image: &MetadataImage) -> BTreeSet<RackName> {
+    let offline = image.topics().iter().flat_map(|it| &it.partitions).filter(|it| it.leader == NO_LEADER);
+    let electable = offline.flat_map(|it| it.isr.iter().chain(&it.elr).chain(&it.last_known_elr));
+    electable.filter_map(|id| image.brokers().get(*id)?.rack.clone()).collect_btree()
+}
+
+/// True if a partition that is led in one rack cannot do without its followers in the other.
+pub(in crate::controller) fn is_stalled(image: &MetadataImage, led_in: &str, needed: &str) -> bool {
+    RackRules::of(image)
+        .partitions(image)
+        .any(|(_, it, rule)| rule.is_in(it.leader, led_in) && rule.needs(&it.isr, needed))
+}
+
+/// Of two racks that cannot reach each other, returns the one that continues and the one that goes out of service.
 pub(in crate::controller) fn choose<'a>(
     facts: &Facts<'_>,
     one: &'a RackName,
     other: &'a RackName,
-) -> Option<(&'a RackName, &'a RackName)> {
+) -> (&'a RackName, &'a RackName) {
     let (image, layers) = (facts.image, facts.layers());
     let (rules, outages) = (RackRules::of(image), image.rack_outages());
-    let is_stalled = rules.partitions(image).any(|(_, it, rule)| {
-        let is_stalled = |led, needed| rule.is_in(it.leader, led) && rule.needs(&it.isr, needed);
-        is_stalled(one, other) || is_stalled(other, one)
-    });
     let merit = |rack: &RackName| {
         let (mut only_here, mut preferred, mut led) = (0, 0, 0);
         for ((topic, _), it, rule) in rules.partitions(image) {
@@ -116,7 +127,7 @@ pub(in crate::controller) fn choose<'a>(
         // A partition goes offline without the only rack in its ISR, so that outweighs any preference.
         (only_here, preferred, !outages.contains_key(rack), led, Reverse(Arc::clone(rack)))
     };
-    is_stalled.then(|| if merit(one) > merit(other) { (one, other) } else { (other, one) })
+    if merit(one) > merit(other) { (one, other) } else { (other, one) }
 }
 
 /// Takes `broker` out of the ISR of each partition that it leads and that waits for `rack`, where the others can go on.

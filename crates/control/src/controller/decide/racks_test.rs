@@ -3,7 +3,7 @@
 use super::super::test_cluster::{Cluster, LEASE_MS};
 use super::*;
 use crate::controller::command::{Command, ConfigChange, ConfigOp, Reply};
-use crate::controller::rack_watch::{RackStep, RackWatch};
+use crate::controller::rack_watch::{Handover, RackStep, RackWatch};
 use crate::metadata::FeatureRange;
 use crate::metadata::racks::RackPhase::{self, CatchingUp, OutOfService, Restored};
 use crate::schema::messages::report_racks::ReportRacksRequest;
@@ -214,4 +214,59 @@ fn a_flapping_rack_waits_longer_each_time_and_gets_its_leaders_back_when_stable(
     sites.pass(300_000);
     sites.cluster.run(Command::BalanceLeaders).unwrap();
     assert_eq!((sites.phases()[0], sites.cluster.partition().leader), (None, 1));
+}
+
+#[test]
+fn the_value_of_a_brokers_file_becomes_the_clusters() {
+    let (mut cluster, mut watch) = (two_racks(), RackWatch::new(0, 1));
+    assert!(watch.step(&cluster.facts()).is_none() && !watch.is_busy(&cluster.image));
+    let report = ReportRacksRequest {
+        broker_id: 1,
+        broker_epoch: cluster.epoch(1),
+        static_min_racks: 2,
+        ..Default::default()
+    };
+    watch.note_report(&cluster.image, report, 0);
+    assert!(watch.is_busy(&cluster.image));
+    let Some(RackStep::Write(records)) = watch.step(&cluster.facts()) else { panic!("nothing is written") };
+    cluster.apply(records);
+    assert_eq!(cluster.image.default_min_racks(), Some(2));
+}
+
+#[test]
+fn a_rack_that_cannot_connect_to_the_other_stays_out_until_it_can() {
+    let mut sites = Sites::new();
+    sites.links = (1..=4).map(|id| (id, rack_of(id) == "a")).collect();
+    sites.pass(60_000);
+    assert_eq!(
+        (sites.phases(), sites.cluster.shape()),
+        ([None, Some(OutOfService)], (1, vec![1, 3], vec![]))
+    );
+}
+
+#[test]
+fn a_rack_with_the_only_copies_of_a_partition_is_not_held_back_during_a_cut() {
+    let mut sites = Sites::new();
+    let only_in_b = crate::controller::command::NewTopic {
+        assignments: vec![(0, vec![2])],
+        ..super::super::test_cluster::topic("single", -1, -1)
+    };
+    sites.cluster.create(only_in_b).unwrap();
+    sites.set_link(false);
+    sites.pass(10_000);
+    assert_eq!((sites.phases(), sites.cluster.partition().leader), ([None, Some(CatchingUp)], 1));
+    assert_eq!(sites.cluster.image.topics().partition("single", 0).unwrap().leader, 2);
+}
+
+#[test]
+fn a_new_controller_that_reaches_only_the_waived_rack_hands_over() {
+    let mut sites = Sites::new();
+    sites.set_link(false);
+    sites.pass(5000);
+    sites.cluster.live = crate::controller::liveness::Liveness::new(LEASE_MS, 9000);
+    sites.watch = RackWatch::new(sites.cluster.monotonic_ms, 1);
+    sites.links.retain(|(id, _)| rack_of(*id) == "b");
+    sites.pass(2000);
+    let silence = sites.watch.silence_of(&sites.cluster.facts(), "a");
+    assert_eq!(silence.map(|it| it.handover), Some(Handover::UnlessRepeated));
 }

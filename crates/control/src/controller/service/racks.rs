@@ -10,11 +10,13 @@ use super::{Active, Controller, Queued, Waiting};
 use crate::controller::BoundCommand;
 use crate::controller::command::Command;
 use crate::controller::decide::Facts;
-use crate::controller::rack_watch::RackStep;
+use crate::controller::rack_watch::{Handover, RackStep};
 use crate::metadata::racks::RackName;
 use crate::types::{BrokerEpoch, CollectBTree, NodeId};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Keeps the controllers from passing the leadership around for ever if a rack is really dead.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 
 impl Controller {
     /// Takes the next step for the racks, if a check is due. False as [`Controller::serve`].
@@ -48,7 +50,11 @@ impl Controller {
     ///
     /// This controller may be in the other site, with only the link between the two cut. Fencing the rack would decide for this site,
     /// although it may be the wrong one, so the leadership goes to the controller that is most likely to be the witness.
-    pub(super) fn await_silent_racks(&self, active: &mut Active, expired: &mut Vec<(NodeId, BrokerEpoch)>) {
+    pub(super) fn await_silent_racks(
+        &mut self,
+        active: &mut Active,
+        expired: &mut Vec<(NodeId, BrokerEpoch)>,
+    ) {
         // With fewer voters there is no witness.
         if expired.is_empty() || !active.image.spans_racks() || self.quorum.voter_ids().len() < 3 {
             return;
@@ -62,7 +68,11 @@ impl Controller {
                 active.live.expect(broker.id, broker.epoch, silence.wait_until, false);
                 expired.retain(|(id, _)| *id != broker.id);
             }
-            if silence.has_been_heard {
+            let is_repeated = self.handed_over_at.is_some_and(|at| at.elapsed() < HANDOVER_PAUSE);
+            if silence.handover == Handover::Yes
+                || (silence.handover == Handover::UnlessRepeated && !is_repeated)
+            {
+                self.handed_over_at = Some(Instant::now());
                 tracing::warn!(
                     "No broker of rack {rack} sends heartbeats. Asking another controller to take over, which may reach it"
                 );

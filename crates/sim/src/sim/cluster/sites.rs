@@ -162,10 +162,13 @@ impl Operator<'_> {
             self.preferred
         ));
         for site in [Site::A, Site::B] {
+            let options = self.cluster.options.clone();
             for member in self.members(site) {
+                // A dedicated controller learns the value from the brokers.
+                let is_broker = options.is_broker(member.id);
                 member.machine.set(&[
                     &format!("broker.rack={}", site.rack()),
-                    "min.insync.racks=2",
+                    if is_broker { "min.insync.racks=2" } else { "min.insync.racks=1" },
                     "offsets.topic.replication.factor=4",
                     "transaction.state.log.replication.factor=4",
                     "leader.imbalance.check.interval.seconds=2",
@@ -377,6 +380,13 @@ impl Operator<'_> {
             return Err(format!("site {chosen:?} should serve everything during the cut: {leaders:?}"));
         }
         self.verify(&[chosen]).await?;
+        if self.rng.chance(3) {
+            // The site that was not chosen may win the election.
+            self.members(Site::Witness).next().expect("there is a witness").stop().await?;
+            self.start(Site::Witness).await?;
+            self.work(8000..12_000).await?;
+            self.resume("the witness's restart during the cut").await?;
+        }
         self.links(Site::A, Site::B, SimNet::mend);
         Ok(())
     }

@@ -29,7 +29,8 @@ impl Operator<'_> {
     pub(super) async fn finish(&mut self) -> Result<(), String> {
         let (world, scenario) = (self.world, &self.world.scenario);
         world.model.note("all is healed");
-        if let Some(broker) = self.dead.filter(|_| scenario.replace_after.is_none())
+        if let Some(broker) = self.dead
+            && (scenario.replace_after.is_none() || self.keeps_a_rack(broker).await?)
             && world.image().brokers().get(broker).is_some()
         {
             // The first goal may have been cancelled.
@@ -48,6 +49,17 @@ impl Operator<'_> {
         self.rest().await?;
         // The clients and the brokers stop next, which would be a cause for moves.
         self.configure(&[("cluster.balance.mode", "off"), ("cluster.balance.replace.after.ms", "-1")]).await
+    }
+
+    /// True if the dead `broker` has a partition's last replica in its rack, and keeps it. Only an operator may give that up.
+    async fn keeps_a_rack(&self, broker: NodeId) -> Result<bool, String> {
+        let rack_of = |id: NodeId| self.world.scenario.rack_of(id);
+        let is_empty = |image: &MetadataImage| partitions(image).all(|it| !it.is_on(broker));
+        if rack_of(broker).is_none() || self.wait(WORK_TIMEOUT / 4, is_empty).await? {
+            return Ok(false);
+        }
+        let is_peer = |id: &NodeId| *id != broker && rack_of(*id) == rack_of(broker);
+        Ok(partitions(&self.world.image()).any(|it| it.is_on(broker) && !it.replicas.iter().any(is_peer)))
     }
 
     /// What the cluster still has to do, if anything.
