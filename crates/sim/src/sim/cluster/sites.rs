@@ -118,7 +118,9 @@ impl Operator<'_> {
     }
 
     fn places(&self, sites: &[Site]) -> Vec<Place> {
-        let ids = (1..=self.cluster.options.nodes).filter(|id| self.cluster.options.is_broker(*id));
+        // A client keeps a connection to a running broker for its metadata, and does not wait for a dead one again and again.
+        let running = self.cluster.members.iter().filter(|it| it.machine.is_running()).map(|it| it.id);
+        let ids = running.filter(|id| self.cluster.options.is_broker(*id));
         ids.filter(|id| sites.contains(&self.site_of(*id))).map(|id| (host_name(id), PORT)).collect()
     }
 
@@ -248,7 +250,11 @@ impl Operator<'_> {
         let before: Vec<usize> = clients.ledgers.iter().map(Ledger::len).collect();
         let is_apart = !["the start", "the witness's loss"].contains(&after);
         self.note(format!("after {after}"));
+        let mut was_waived = false;
         let resumed = self.work_until(RESUME_MAX, |operator| {
+            if is_waived(&operator.image()) && !std::mem::replace(&mut was_waived, true) {
+                operator.note("a rack is waived");
+            }
             let written = clients
                 .ledgers
                 .iter()
@@ -263,11 +269,11 @@ impl Operator<'_> {
         });
         let has_resumed = resumed.await?;
         self.note(format!("resumed: {has_resumed}, in {} ms", began.elapsed().as_millis()));
+        let written = clients.ledgers.iter().zip(before).map(|(ledger, before)| ledger.len() - before);
+        let served = clients.coordinated.iter().map(|it| it.served_at.get() >= Some(began));
+        let (written, served) = (Vec::from_iter(written), Vec::from_iter(served));
         has_resumed.then_some(()).ok_or_else(|| {
-            format!(
-                "the clients do not resume after {after}: {:?}",
-                partitions(&self.image()).collect::<Vec<_>>()
-            )
+            format!("the clients do not resume after {after}: {written:?} records, {served:?}")
         })
     }
 
@@ -423,10 +429,14 @@ impl Operator<'_> {
         self.work(500..2000).await?;
         self.links(Site::A, Site::B, |from, to| from.slow_down(to, Some(300)));
         self.start(site).await?;
-        self.work(0..1500).await?;
+        if self.rng.chance(2) {
+            self.links(Site::A, Site::B, SimNet::cut);
+        }
+        self.work(0..2500).await?;
         self.note("the site that has served alone fails");
         self.lose(site.other()).await?;
         self.links(Site::A, Site::B, |from, to| from.slow_down(to, None));
+        self.links(Site::A, Site::B, SimNet::mend);
         self.work(5000..12_000).await?;
         self.start(site.other()).await
     }
