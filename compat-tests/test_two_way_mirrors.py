@@ -94,6 +94,15 @@ def read(consumer, expected):
     assert [it.error for it in consumer.commit(asynchronous=False) if it.error] == []
 
 
+def until_assigned_both(consumer):
+    """The rebalance at the end of a hold would repeat the uncommitted records of the local topic. No record may be waiting."""
+    def has_both():
+        assert consumer.poll(0.1) is None
+        return len(consumer.assignment()) == len(TOPICS)
+
+    until("both topics are assigned", has_both)
+
+
 def until_offsets(site, *offsets):
     wanted = [{0: it} for it in offsets]
     until(f"billing is at {offsets}", lambda: [committed(site, "billing", topic) for topic in TOPICS] == wanted)
@@ -134,7 +143,7 @@ def test_a_held_group_reads_its_local_topic_and_waits_for_the_copy(sites, protoc
             assert [it.topic for it in consumer.assignment()] == ["west.orders"]
             assert [it["location"] for it in west.describe("from-a")["groups"]] == ["SOURCE"]
             in_east.close()
-            until("the copy is assigned", lambda: consumer.poll(0.1) or len(consumer.assignment()) == 2)
+            until_assigned_both(consumer)
             read(consumer, write(sites, sites, range(5, 10)))
 
 
@@ -228,6 +237,7 @@ def test_the_runbook_for_a_lost_site_restores_both_directions(sites):
     assert [west.describe("from-a")["state"], east.describe("from-b")["state"]] == ["MIRRORING"] * 2
     assert west.describe("from-a")["options"]["copy_acls"]
     with member(east, TOPICS, CLASSIC) as consumer:
+        until_assigned_both(consumer)
         read(consumer, write(sites, sites, range(6, 9)))
     until_offsets(west, 9, 9)
     for site, mirror in ((west, "from-a"), (east, "from-b")):

@@ -5,9 +5,12 @@ use super::fixture::{OTHER_TOPIC, TOPIC, image, image_with, state};
 use super::rpc::{GroupWrite, GroupsResult, LocalGroup, OffsetsWrite, Position, ShardCall};
 use crate::coordinator::group::command::{ConsumerHeartbeat, FetchTopic, OffsetFetch};
 use crate::coordinator::group::control::test_shard::{TOKEN, TestShard, heartbeat, join};
+use crate::coordinator::group::streams::Topology;
+use crate::coordinator::group::streams::command::StreamsHeartbeat;
 use crate::coordinator::group::{Command, GroupShard, Reply, offsets};
 use crate::coordinator::shard::{Entry, Producer, Shard as _};
 use crate::metadata::MetadataDelta;
+use crate::schema::groups::Subtopology;
 use crate::schema::messages::control_group::ControlAction::{Hold, Pause, Resume, Seek};
 use crate::schema::mirror::TopicState::{self, Mirroring, Sealing, Truncating};
 use crate::types::{ErrorCode, Offset};
@@ -383,4 +386,24 @@ fn an_operator_seeks_a_local_topic_of_a_held_group() {
     let (epoch, _) = shard.beat(heartbeat("m", epoch, &[]));
     assert_eq!((shard.control(Seek), shard.offset()), (0, Some(5)));
     assert_eq!(shard.beat(heartbeat("m", epoch, &[])).1, [0, 1]);
+}
+
+#[test]
+fn a_streams_group_waits_only_if_its_topology_reads_a_copy() {
+    for (topic, joins) in [("t", true), ("other", false)] {
+        let source_topics = vec![topic.into()];
+        let subtopologies =
+            vec![Subtopology { subtopology_id: "0".into(), source_topics, ..Default::default() }];
+        let beat = StreamsHeartbeat {
+            group: "g".into(),
+            member: "m".into(),
+            process_id: Some("p".into()),
+            rebalance_timeout_ms: 10_000,
+            topology: Some(Topology { epoch: 0, subtopologies }),
+            owned: [(); 3].map(|()| Some(Vec::new())),
+            ..StreamsHeartbeat::default()
+        };
+        let reply = TestShard::held_for_other_topic().send(Command::StreamsHeartbeat(Box::new(beat)));
+        assert!(matches!(reply, Some(Reply::StreamsHeartbeat(it)) if it.is_ok() == joins), "{topic}");
+    }
 }
