@@ -426,3 +426,16 @@ def test_a_leader_failover_loses_and_duplicates_nothing(cluster, name):
     check(cluster, events, acknowledged)
     health = Site(cluster).command("cluster health")
     until("the cluster is healthy", lambda: subprocess.run(health, capture_output=True, timeout=90).returncode == 0)
+
+
+def test_min_insync_racks_is_waived_for_a_lost_rack(ends):
+    cluster = ends(Cluster("smoke-racks", properties={"min.insync.racks": 2, "min.insync.replicas": 1}))
+    for node, rack in zip(cluster.nodes, "aab", strict=True):
+        node.properties["broker.rack"] = rack
+        node.write_config()
+    cluster.start()
+    topic, load = under_load(cluster, "racks")
+    cluster.node(3).kill()
+    load.goes_on()
+    check(cluster, topic, load.end())
+    assert any("Taking rack b out of service" in node.since_start() for node in cluster.nodes)

@@ -65,6 +65,7 @@ pub const SLOW_RUST_TESTS: &[&str] = &[
     "sim::samples::a_cluster_of_each_later_block_passes",
     "sim::samples::a_mirror_passes",
     "sim::samples::planned_work_passes",
+    "sim::samples::two_sites_pass",
     "sim::scenarios::",
     "sim::seeds::",
     "sim::storage::tests::planted_bugs_in_the_order_of_writes_are_found",

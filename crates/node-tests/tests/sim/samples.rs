@@ -45,6 +45,12 @@ fn a_schema_registry_passes() {
 }
 
 #[test]
+fn two_sites_pass() {
+    let seed = run_seed();
+    assert_eq!(cluster::sites::run(seed).violation, None, "cargo dev sim --sites --seed {seed}");
+}
+
+#[test]
 fn planned_work_passes() {
     let seed = run_seed();
     assert_eq!(cluster::planned_work::run(seed).violation, None, "cargo dev sim --planned --seed {seed}");
