@@ -125,8 +125,11 @@ class Transactions:
         self.stopping.set()
         self.thread.join()
         assert not self.error
-        assert self.consumer.committed([TopicPartition(self.topic, 0)], 30)[0].offset == len(self.times)
         self.consumer.close()
+        # The first consumer has sent no request, so it may not have noticed that its coordinator is gone.
+        reader = Consumer({"group.id": self.topic, "bootstrap.servers": cluster.bootstrap, **CLIENT})
+        assert reader.committed([TopicPartition(self.topic, 0)], 30)[0].offset == len(self.times)
+        reader.close()
         assert [int(it.value()) for it in records(cluster, self.topic)] == list(range(len(self.times)))
 
 
@@ -155,7 +158,7 @@ def long(*values: Any) -> Any:
 ])
 def test_two_sites_resume_unattended(sites: Sites, lost: str, controller: int) -> None:
     sites.move_controller(controller)
-    cli(sites, "cluster balance")
+    cli(sites, "cluster balance --yes")
     load, transactions = Load(sites, "orders", **CLIENT), Transactions(sites, "ledger")
     load.goes_on()
     transactions.goes_on()

@@ -11,12 +11,14 @@ use crate::metadata::racks::{MIN_RACKS, RackName, RackOutage, RackPhase, RackRul
 use crate::metadata::{Broker, MetadataImage};
 use crate::schema::messages::report_racks::ReportRacksRequest;
 use crate::schema::metadata::MetadataRecord;
-use crate::types::{BrokerEpoch, Ms, NodeId, Offset};
+use crate::types::{BrokerEpoch, CollectBTree, Ms, NodeId, Offset};
 
 /// Brokers report twice a second.
 const REPORT_LIFETIME_MS: Ms = 2000;
 /// How long a rack that is needed must be silent before it is fenced. Its brokers may be searching for this controller.
-const SILENCE_MS: Ms = 5000;
+pub(super) const SILENCE_MS: Ms = 5000;
+/// The leadership is handed over at least this long before that wait ends.
+const HANDOVER_MS: Ms = 2000;
 /// After its second failure a rack must be reachable for this long before it returns. Each further failure doubles that.
 const HOLD_MS: Ms = 10_000;
 const HOLD_DOUBLINGS_MAX: u32 = 4;
@@ -191,6 +193,15 @@ impl RackWatch {
             None => Handover::No,
         };
         is_awaited.then_some(Silence { wait_until: since + SILENCE_MS, handover })
+    }
+
+    /// The silences whose wait is about to end, whether or not a session has expired.
+    pub(super) fn long_silences(&self, facts: &Facts<'_>) -> Vec<(RackName, Silence)> {
+        let racks: BTreeSet<_> =
+            facts.image.brokers().unfenced().filter_map(|it| it.rack.clone()).collect_btree();
+        let silences =
+            racks.into_iter().filter_map(|rack| self.silence_of(facts, &rack).map(|it| (rack, it)));
+        silences.filter(|(_, it)| facts.monotonic_ms >= it.wait_until - HANDOVER_MS).collect()
     }
 
     /// The next change, if one is due. Each is decided on the metadata that the one before has left.

@@ -26,7 +26,9 @@ pub(super) fn check_setting(
         return Ok(());
     };
     let racks: BTreeSet<_> = facts.image.brokers().iter().filter_map(|it| it.rack.as_ref()).collect_btree();
-    let why = if let Some(node) = features::not_supported(facts, FEATURE, 1) {
+    let why = if let Some(node) =
+        features::not_supported(facts, FEATURE, 1).filter(|_| !facts.image.spans_racks())
+    {
         format!("every node must be upgraded first ({})", node.trim_end_matches('.'))
     } else if resource.kind == ResourceType::Broker && !resource.name.is_empty() {
         "all brokers must have the same value, so set it for the cluster or for a topic".to_owned()

@@ -38,8 +38,8 @@ fn two_racks() -> Cluster {
 impl Sites {
     fn new() -> Sites {
         let mut cluster = two_racks();
-        cluster.live.voters = vec![0, 8, 9];
         cluster.set(ConfigResource::cluster(), MIN_RACKS, "2");
+        cluster.live.voters = vec![0, 8, 9];
         let mut sites = Sites { cluster, watch: RackWatch::new(0, 1), links: Vec::new() };
         sites.set_link(true);
         sites.pass(1000);

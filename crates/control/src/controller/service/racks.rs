@@ -10,7 +10,7 @@ use super::{Active, Controller, Queued, Waiting};
 use crate::controller::BoundCommand;
 use crate::controller::command::Command;
 use crate::controller::decide::Facts;
-use crate::controller::rack_watch::{Handover, RackStep};
+use crate::controller::rack_watch::{Handover, RackStep, SILENCE_MS, Silence};
 use crate::metadata::racks::RackName;
 use crate::types::{BrokerEpoch, CollectBTree, NodeId};
 
@@ -29,6 +29,7 @@ impl Controller {
         }
         active.next_rack_check = Instant::now() + CHECK_INTERVAL;
         active.live.voters = self.quorum.voter_ids();
+        self.hand_over_before_long_sessions_end(active);
         let (image, live) = (&active.image, &active.live);
         let (monotonic_ms, next_offset) = (self.monotonic_ms(), image.offset() + 1);
         let facts = Facts { image, live, monotonic_ms, next_offset, rules: &self.config.rules };
@@ -68,19 +69,36 @@ impl Controller {
                 active.live.expect(broker.id, broker.epoch, silence.wait_until, false);
                 expired.retain(|(id, _)| *id != broker.id);
             }
-            let is_repeated = self.handed_over_at.is_some_and(|at| at.elapsed() < HANDOVER_PAUSE);
-            if silence.handover == Handover::Yes
-                || (silence.handover == Handover::UnlessRepeated && !is_repeated)
-            {
-                self.handed_over_at = Some(Instant::now());
-                tracing::warn!(
-                    "No broker of rack {rack} sends heartbeats. Asking another controller to take over, which may reach it"
-                );
-                let quorum = self.quorum.clone();
-                self.env
-                    .tasks
-                    .spawn("handover to the witness", async move { quorum.hand_over_to_farthest().await });
-            }
+            self.hand_over(&rack, &silence);
         }
+    }
+
+    /// Sessions are longer after late heartbeats or an election, and may outlast the wait for a silent rack.
+    fn hand_over_before_long_sessions_end(&mut self, active: &Active) {
+        if active.live.voters.len() < 3 {
+            return;
+        }
+        let facts = super::facts(active, &self.config.rules, self.monotonic_ms());
+        let silent = active.racks.long_silences(&facts);
+        for (rack, silence) in silent {
+            self.hand_over(&rack, &silence);
+        }
+    }
+
+    fn hand_over(&mut self, rack: &str, silence: &Silence) {
+        let pause = match silence.handover {
+            Handover::Yes => Duration::from_millis(SILENCE_MS.unsigned_abs()),
+            Handover::UnlessRepeated => HANDOVER_PAUSE,
+            Handover::No => return,
+        };
+        if self.handed_over_at.is_some_and(|at| at.elapsed() < pause) {
+            return;
+        }
+        self.handed_over_at = Some(Instant::now());
+        tracing::warn!(
+            "No broker of rack {rack} sends heartbeats. Asking another controller to take over, which may reach it"
+        );
+        let quorum = self.quorum.clone();
+        self.env.tasks.spawn("handover to the witness", async move { quorum.hand_over_to_farthest().await });
     }
 }

@@ -4,7 +4,8 @@ use crate::sim::cluster::sites::{RACK_BUGS, run};
 
 #[test]
 fn two_sites_resume_unattended_and_lose_no_record() {
-    for seed in 0..8 {
+    // In seed 97 the link is cut while a new controller's first sessions are still long.
+    for seed in (0..8).chain([97]) {
         assert_eq!(run(seed).violation, None, "cargo dev sim --sites --seed {seed}");
     }
 }

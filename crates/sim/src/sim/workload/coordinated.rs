@@ -43,8 +43,10 @@ impl Coordinated {
         places: &[Place],
         mut rng: Rng,
     ) -> Result<(), String> {
-        loop {
-            if let Ok(mut client) = connect(net, places, 0, &mut rng).await {
+        // A real client tries each broker in turn too. Those of an isolated site name a coordinator that is outdated.
+        let first = rng.below(places.len() as u64) as usize;
+        for place in places.chunks(1).cycle().skip(first) {
+            if let Ok(mut client) = connect(net, place, 0, &mut rng).await {
                 while let Ok(verdict) = self.take_turn(&mut client).await {
                     verdict?;
                     sleep(PAUSE).await;
@@ -52,6 +54,7 @@ impl Coordinated {
             }
             sleep(BACKOFF).await;
         }
+        Err("no broker is running".to_owned())
     }
 
     async fn take_turn(&self, client: &mut Routed) -> io::Result<Result<(), String>> {
