@@ -123,6 +123,10 @@ impl Quorum {
             let last = part.log.with_log(|log| log.last_log_id());
             return Ok(super::types::VoteResponse::new(own_or_theirs(part), last, false));
         }
+        if request.pre_vote && part.follows_leader_of_start() {
+            let last = part.log.with_log(|log| log.last_log_id());
+            return Ok(super::types::VoteResponse::new(own_or_theirs(part), last, false));
+        }
         let answered =
             if request.pre_vote { part.raft.pre_vote(asked).await } else { part.raft.vote(asked).await };
         let answer = answered.map_err(|_| ErrorCode::UnknownServerError)?;

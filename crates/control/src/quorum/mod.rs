@@ -144,6 +144,8 @@ struct VoterPart {
     heard: watch::Sender<bool>,
     /// For how long no leader has.
     silence: Silence,
+    /// The stored vote at the start. openraft never renews the lease that was released for it.
+    vote_at_start: Option<types::Vote>,
     /// Who fetches without a vote, by id and directory.
     observers: Mutex<BTreeMap<(NodeId, Uuid), Seen>>,
     /// For how long voters that have heard a leader elect no other; a leader that has not heard from a majority for so

@@ -18,7 +18,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::Quorum;
+use super::{Quorum, VoterPart};
 use super::latency::RecentMax;
 use crate::env::Env;
 use crate::types::LeaderEpoch;
@@ -118,6 +118,15 @@ impl Ballot {
 
     fn last_word(&self, term: u64) -> Option<Instant> {
         self.0.lock().filter(|count| count.term == term).map(|count| count.last_word)
+    }
+}
+
+impl VoterPart {
+    /// True while the leader from before this controller's restart is still sending requests. A voter that is cut off from that leader
+    /// must not replace it with this one's pre-vote.
+    pub(super) fn follows_leader_of_start(&self) -> bool {
+        let followed = self.vote_at_start.filter(|it| it.committed && it.leader_id.voted_for.0 != self.links.me);
+        followed.is_some() && followed == self.log.vote() && *self.heard.borrow() && self.silence.lasts() < self.leader_lease
     }
 }
 

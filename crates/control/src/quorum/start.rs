@@ -148,7 +148,8 @@ impl Quorum {
                 .await
                 .map_err(|e| stopped(&e))?;
         end_with_the_node(env, &raft);
-        release_stored_lease(&raft, log.vote(), me).await.map_err(|e| stopped(&e))?;
+        let vote_at_start = log.vote();
+        release_stored_lease(&raft, vote_at_start, me).await.map_err(|e| stopped(&e))?;
         // A controller that is not among the voters waits until their leader sends it the log (KIP-853).
         if pristine && !has_voters && config.voters.contains_key(&config.node_id) {
             raft.initialize(types::membership(config.voters.clone())).await.map_err(|e| stopped(&e))?;
@@ -178,6 +179,7 @@ impl Quorum {
             links,
             reception: Reception::default(),
             heard: watch::Sender::new(false),
+            vote_at_start,
             observers: Mutex::default(),
             silence: Silence::new(),
             leader_lease,
