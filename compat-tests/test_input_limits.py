@@ -33,7 +33,7 @@ HEAD, URL, SETTINGS, LOGIN_FORM, BODY, MIRROR_JSON = 32 * KIB, 16 * KIB, 64 * KI
 FIELD = 256 * KIB
 # The lowest socket.request.max.bytes that leaves every other limit within reach. The default would allow six times the memory.
 FRAME = MIRROR_JSON + KIB
-CONTROLLER_FRAME, RAFT_KEYS = 64 * MIB, range(10000, 10004)
+CONTROLLER_FRAME, CONTROLLER_KEYS = 64 * MIB, [*range(10000, 10004), 10080]
 # The shapes that exceed their bound, with the MiB that they may take instead. docs/reference/schema-formats.md has their measured use.
 MISSES = {
     **{f"protobuf-{it}": 70 for it in ["messages", "fields", "small-messages", "maps", "names", "references", "large-reference"]},
@@ -146,7 +146,7 @@ def over_kafka(node, key, body, size=0):
     def send():
         logged = len(node.since_start())
         with wire.Wire(node) as connection:
-            if key in RAFT_KEYS:
+            if key in CONTROLLER_KEYS:
                 connection.close()
                 connection.socket = socket.create_connection((node.host, node.controller_port), 120)
             with contextlib.suppress(ConnectionError):
@@ -374,7 +374,7 @@ DECODED_BYTES, RESPONSE_BYTES = 64 * MIB, 128 * MIB
 
 
 def frame_limit(key):
-    return CONTROLLER_FRAME if key in RAFT_KEYS else FRAME
+    return CONTROLLER_FRAME if key in CONTROLLER_KEYS else FRAME
 
 
 def filled(name, key, shape, body):
@@ -509,6 +509,7 @@ RPCS = [
     filled("CollectLoad", 10062, "tags", lambda *_: bytes(9) + wire.unsigned(120_000) + b"".join(wire.unsigned(it) + b"\0" for it in range(120_000))),
     mirror_call("AlterRestore", 10070, "ids", lambda n: '{"Change":[{"Seal":[' + listed(f'"{TOPIC_ID}"', n) + "]},true]}", 500_000 - 4, "500000 JSON values"),
     filled("RestoreLogs", 10071, "batches", lambda _, size: struct.pack(">i", 1000) + b"\2" + UUID + bytes(20) + b"\2" + small_batches(size) + bytes(2)),
+    long_text("ReportRacks", 10080, bytes(16) + b"\2", b"\1"),
 ]
 INPUTS = [*REGISTRY, *CONSOLE, *RPCS]
 

@@ -115,19 +115,22 @@ pub(in crate::controller) fn choose<'a>(
     other: &'a RackName,
 ) -> (&'a RackName, &'a RackName) {
     let (image, layers) = (facts.image, facts.layers());
-    let (rules, outages) = (RackRules::of(image), image.rack_outages());
+    let (electorate, outages) = (Electorate::of(facts), image.rack_outages());
     let merit = |rack: &RackName| {
-        let (mut only_here, mut preferred, mut led) = (0, 0, 0);
-        for ((topic, _), it, rule) in rules.partitions(image) {
+        let (mut only_here, mut writable, mut preferred, mut led) = (0, 0, 0, 0);
+        for ((topic, _), it, rule) in electorate.racks().partitions(image) {
+            let min_isr = image.topics().get(topic).map_or(1, |topic| electorate.min_isr(topic));
+            let in_sync = it.isr.iter().filter(|node| rule.is_in(**node, rack)).count();
+            writable += usize::from(in_sync >= it.effective_min_isr(min_isr));
             let settings = image.configs().of(&ConfigResource::topic(Arc::clone(topic)));
-            only_here += usize::from(!it.isr.is_empty() && it.isr.iter().all(|node| rule.is_in(*node, rack)));
+            only_here += usize::from(in_sync > 0 && in_sync == it.isr.len());
             let own = settings.get(leader_rack::TOPIC_KEY).map(|it| &**it);
             preferred +=
                 usize::from(leader_rack::of_topic(own, leader_rack::of_cluster(&layers)) == Some(rack));
             led += usize::from(rule.is_in(it.leader, rack));
         }
-        // A partition goes offline without the only rack in its ISR, so that outweighs any preference.
-        (only_here, preferred, !outages.contains_key(rack), led, Reverse(Arc::clone(rack)))
+        // A partition goes offline without the only rack in its ISR, and takes no writes below its minimum ISR. Both outweigh a preference.
+        (only_here, writable, preferred, !outages.contains_key(rack), led, Reverse(Arc::clone(rack)))
     };
     if merit(one) > merit(other) { (one, other) } else { (other, one) }
 }

@@ -158,6 +158,17 @@ fn the_preferred_rack_wins_a_cut_once_the_other_has_no_lease() {
 }
 
 #[test]
+fn a_rack_that_would_be_below_the_minimum_isr_loses_a_cut_although_it_is_preferred() {
+    let mut sites = Sites::new();
+    sites.cluster.set(ConfigResource::cluster(), "cluster.balance.leader.rack", "b");
+    sites.cluster.set(ConfigResource::topic("t"), "min.insync.replicas", "2");
+    sites.cluster.fence(4);
+    sites.links = vec![(1, false), (2, false), (3, false)];
+    sites.pass(60_000);
+    assert_eq!((sites.phases(), sites.cluster.partition().isr.len()), ([None, Some(OutOfService)], 2));
+}
+
+#[test]
 fn a_rack_that_has_not_caught_up_loses_a_cut_although_it_is_preferred() {
     let mut sites = Sites::new();
     sites.cluster.set(ConfigResource::topic("t"), "balance.leader.rack", "b");

@@ -32,8 +32,10 @@ pub(super) fn check(image: &MetadataImage, layers: &Layers) -> Vec<(Code, Warnin
             RackPhase::CatchingUp if count > 0 => "is catching up",
             RackPhase::CatchingUp | RackPhase::Restored => continue,
         };
-        let mut text =
-            format!("rack {rack} {state}, and lacks the new records of {}", counted(count, "partition"));
+        let mut text = format!("rack {rack} {state}");
+        if count > 0 {
+            text += &format!(", and lacks the new records of {}", counted(count, "partition"));
+        }
         if unplaced > 0 {
             text += &format!(", of which {unplaced} have no replica there");
         }
