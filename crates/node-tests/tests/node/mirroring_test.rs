@@ -89,6 +89,9 @@ impl Cluster {
             Box::pin(start_with_cluster_id(&env, None, overrides)).await
         }))
         .await;
+        // A controller registers in the background, and no mirror can be created before.
+        let are_registered = || nodes.iter().all(|it| it.image().controllers().iter().count() == nodes.len());
+        until("every controller registers", &are_registered).await;
         let props = props(&[("bootstrap.servers", &format!("{name}-1:9092"))]);
         let settings = ClientSettings { props, system_properties: Default::default() };
         Cluster {

@@ -111,7 +111,8 @@ impl Role {
         let kib = if partition.bytes < SMALL_REPLICA_BYTES { 0 } else { partition.bytes >> 10 };
         let [bytes_in, bytes_out] =
             [partition.bytes_in, partition.bytes_out].map(|it| it.saturating_sub(IDLE_BYTES_PER_SECOND));
-        let [kib, bytes_in, bytes_out] = [kib, bytes_in, bytes_out].map(|it| it.min(WEIGHT_MAX) as i64 as f64);
+        let [kib, bytes_in, bytes_out] =
+            [kib, bytes_in, bytes_out].map(|it| it.min(WEIGHT_MAX) as i64 as f64);
         match self {
             Role::Follower => [1.0, kib, bytes_in, 0.0, 0.0],
             Role::Leader => [1.0, kib, 2.0 * bytes_in + bytes_out, 1.0, kib],

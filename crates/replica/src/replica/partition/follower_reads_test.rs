@@ -66,6 +66,7 @@ async fn a_follower_without_a_controller_sends_consumers_back_although_its_metad
         cluster.state.lock().uninformed.push(3);
         cluster.state.lock().cut_off.extend((!reaches_leader).then_some(3));
         cluster.manager(3).lease().extend(Instant::now());
+        #[expect(clippy::disallowed_methods, reason = "the test aborts this task itself")]
         let checks = tokio::spawn(cluster.manager(3).fail_produces_when_cut_off());
         let mut woken = wait_at_end(&cluster);
         let failover = timeout(Duration::from_secs(2), woken.as_mut()).await;
