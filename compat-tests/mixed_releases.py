@@ -190,7 +190,14 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
         old.program = program
         cluster.start()
 
+    def level() -> str:
+        [line] = [it for it in cli(cluster, "cluster features list").stdout.splitlines() if "ottla.racks.version" in it]
+        return line
+
     restart_as(places.OTTLA)
+    unused = level()
     cli(cluster, setting)
-    cli(cluster, "configs delete --broker-defaults min.insync.racks")
+    until("the feature level is raised", lambda: level() != unused)
+    cli(cluster, "configs delete --broker-defaults min.insync.racks --yes")
+    until("the feature level is lowered", lambda: level() == unused)
     restart_as(released)

@@ -201,7 +201,8 @@ def test_internal_topics_below_their_minimum_isr_are_the_cause(ends, name):
         until_assigned(client)
         producer = open_transaction(node, name, [name])
         commit(client, name, 0)
-        until("the share group is assigned", lambda: share_heartbeat(node, "shared", name, 0) or "NO_PROBLEM_FOUND" in cli.findings("group", "shared"))
+        coordinator = cluster.until_led("__consumer_offsets")
+        until("the share group is assigned", lambda: share_heartbeat(coordinator, "shared", name, 0) or "NO_PROBLEM_FOUND" in cli.findings("group", "shared"))
         cluster.until_in_sync(*codes)
         cluster.node(2).stop()
 

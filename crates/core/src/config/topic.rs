@@ -14,12 +14,11 @@ properties! {
     /// Every key of the resource type TOPIC, ordered by name.
     pub TOPIC_PROPERTIES;
 
-    /// When an acks=all write is acknowledged: `fsync` once every ISR member has synced it to disk, `replicated` once
-    /// it is in their page caches, as in Kafka.
+    /// When acks=all is acknowledged: `fsync` once the whole ISR has synced, `replicated` once it is in their page caches, as in Kafka.
     "acks.all.durability", String, Is("fsync"), OneOf(&["fsync", "replicated"]), ClusterWide;
-    /// Whether balancing may move the topic's replicas and leaders. A drain moves them in any case.
+    /// Whether balancing may move the topic's replicas and leaders. A drain always does.
     "balance.enable", Boolean, Is("true"), Any, ClusterWide;
-    /// The `broker.rack` that leads the topic's new partitions, and to which balancing moves its leaders. Empty for no preference.
+    /// The `broker.rack` that should lead the topic; empty for any.
     "balance.leader.rack", String, Is(""), Any, ClusterWide;
     /// How old records are removed: `delete` by age and size, `compact` by key, both, or neither.
     "cleanup.policy", List, Is("delete"), Members(&["compact", "delete"]), ClusterWide;
@@ -41,9 +40,9 @@ properties! {
     "confluent.value.schema.validation", Boolean, Is("false"), Any, ClusterWide;
     /// How validation derives the subject of a value.
     "confluent.value.subject.name.strategy", String, Is(STRATEGY_CLASSES[0]), OneOf(&STRATEGY_CLASSES), ClusterWide;
-    /// How long compaction keeps a tombstone, so that a consumer reading from the start still sees the deletion.
+    /// How long compaction keeps a tombstone, so that consumers see the deletion.
     "delete.retention.ms", Long, Is("86400000"), AtLeast(0), ClusterWide;
-    /// How long the topic can be restored with `ottla topics restore` after it is deleted; 0 deletes it permanently.
+    /// How long `ottla topics restore` works after a deletion; 0 deletes permanently.
     "deletion.grace.ms", Long, Is("0"), AtLeast(0), ClusterWide;
     /// Whether DeleteTopics is rejected for this topic.
     "deletion.protection.enable", Boolean, Is("false"), Any, ClusterWide;
@@ -83,16 +82,15 @@ properties! {
     "min.cleanable.dirty.ratio", Double, Is("0.5"), Fraction(0.0, 1.0), ClusterWide;
     /// Minimum time that a record stays uncompacted.
     "min.compaction.lag.ms", Long, Is("0"), AtLeast(0), ClusterWide;
-    /// Minimum number of racks in the ISR for acks=all writes and for reads, capped at the replication factor. The controllers waive it
-    /// for a rack that is out of service.
+    /// Minimum number of racks in the ISR for acks=all writes and for reads.
     "min.insync.racks", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Minimum ISR size for acks=all writes, capped at the replication factor.
     "min.insync.replicas", Int, Is("1"), AtLeast(1), ClusterWide;
     /// Whether segment files are preallocated.
     "preallocate", Boolean, Is("false"), Any, ClusterWide;
-    /// Delays the upload of a rolled segment until this many bytes follow it; -1 means `local.retention.bytes`. Either lag makes it due.
+    /// Delays a rolled segment's upload until this many bytes follow it; -1 means `local.retention.bytes`. Either lag makes it due.
     "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1), ClusterWide;
-    /// Delays the upload of a rolled segment until it has this age; 0 uploads it at once, and -1 means `local.retention.ms`.
+    /// Delays a rolled segment's upload until this age; 0 uploads it at once, and -1 means `local.retention.ms`.
     "remote.copy.lag.ms", Long, Is("0"), AtLeast(-1), ClusterWide;
     /// Stops copying to remote storage and leaves what is there readable.
     "remote.log.copy.disable", Boolean, Is("false"), Any, ClusterWide;
@@ -104,9 +102,9 @@ properties! {
     "retention.bytes", Long, Is("-1"), Any, ClusterWide;
     /// How long records are retained, in milliseconds; -1 for no limit.
     "retention.ms", Long, Is("604800000"), AtLeast(-1), ClusterWide;
-    /// The schema registry context in which validation looks up ids and subjects; `.` is the default context.
+    /// The schema registry context of the ids and subjects to validate; `.` is the default.
     "schema.validation.context", String, Is("."), NonEmpty, ClusterWide;
-    /// What happens to a batch that fails schema validation: `enforce` rejects it, and `report` accepts it and counts its invalid records.
+    /// `enforce` rejects a batch that fails schema validation; `report` accepts it and counts its invalid records.
     "schema.validation.mode", String, Is("enforce"), OneOf(&["enforce", "report"]), ClusterWide;
     /// Whether validated keys and values must also conform to the schema that they name.
     "schema.validation.payload.enable", Boolean, Is("false"), Any, ClusterWide;
@@ -114,7 +112,7 @@ properties! {
     "segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576), ClusterWide;
     /// Maximum size of a segment's index. A full index rolls the segment.
     "segment.index.bytes", Int, Is("10485760"), AtLeast(4), ClusterWide;
-    /// Maximum random jitter subtracted from the roll time, so that partitions do not roll together.
+    /// Maximum jitter subtracted from the roll time, so that partitions do not roll together.
     "segment.jitter.ms", Long, Is("0"), AtLeast(0), ClusterWide;
     /// Age at which a segment is rolled even if it is not full, in milliseconds.
     "segment.ms", Long, Is("604800000"), AtLeast(1), ClusterWide;

@@ -298,8 +298,9 @@ fn where_all_disks_are_full_the_last_in_sync_leads_on() {
         for disk in &cluster.disks {
             disk.set_capacity(None);
         }
+        // A directory checks for free space once a second, and the producer retries every 20 ms.
         let took = cluster.produce(0).await;
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        assert!(took <= Duration::from_millis(1020), "{took:?}");
         cluster.until("all are in sync", |c| c.partition(0).isr.len() == 3).await;
     });
 }

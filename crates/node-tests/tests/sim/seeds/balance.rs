@@ -37,7 +37,11 @@ fn a_move_that_the_mode_forbids_is_found() {
 #[test]
 fn an_uneven_cluster_is_found() {
     for expected in ["could even out", "The brokers of its rack"] {
-        assert_found(&[28, 15, 42, 18, 2, 3], ("cluster.balance.mode", "off"), expected);
+        assert_found(
+            &Vec::from_iter([28, 15, 42, 18].into_iter().chain(0..60)),
+            ("cluster.balance.mode", "off"),
+            expected,
+        );
     }
 }
 
