@@ -190,14 +190,14 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
         old.program = program
         cluster.start()
 
-    def level() -> str:
-        [line] = [it for it in cli(cluster, "cluster features list").stdout.splitlines() if "ottla.racks.version" in it]
-        return line
+    def mentions() -> int:
+        """No API lists the private feature, whose level follows the setting a moment later."""
+        return sum(it.read_bytes().count(b"ottla.racks.version") for it in Path(cluster.node(1).data).glob("__cluster_metadata-0/*.log"))
 
     restart_as(places.OTTLA)
-    unused = level()
-    cli(cluster, setting)
-    until("the feature level is raised", lambda: level() != unused)
-    cli(cluster, "configs delete --broker-defaults min.insync.racks --yes")
-    until("the feature level is lowered", lambda: level() == unused)
+    until("the node registers in both roles", lambda: mentions() >= 2 * len(cluster.nodes))
+    for line in (setting, "configs delete --broker-defaults min.insync.racks --yes"):
+        expected = mentions() + 1
+        cli(cluster, line)
+        until("the feature level changes", lambda expected=expected: mentions() >= expected)
     restart_as(released)
