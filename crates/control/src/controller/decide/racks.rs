@@ -121,7 +121,10 @@ pub(in crate::controller) fn choose<'a>(
         for ((topic, _), it, rule) in electorate.racks().partitions(image) {
             let min_isr = image.topics().get(topic).map_or(1, |topic| electorate.min_isr(topic));
             let in_sync = it.isr.iter().filter(|node| rule.is_in(**node, rack)).count();
-            writable += usize::from(in_sync >= it.effective_min_isr(min_isr));
+            // A leader in the other rack may have removed a replica from the ISR because of this cut. That one catches up at once.
+            let active =
+                it.replicas.iter().filter(|node| rule.is_in(**node, rack) && image.is_active(**node));
+            writable += usize::from(in_sync > 0 && active.count() >= it.effective_min_isr(min_isr));
             let settings = image.configs().of(&ConfigResource::topic(Arc::clone(topic)));
             only_here += usize::from(in_sync > 0 && in_sync == it.isr.len());
             let own = settings.get(leader_rack::TOPIC_KEY).map(|it| &**it);
