@@ -51,7 +51,7 @@ class Sites(Cluster):
         }
         witness.write_config()
         self.serving = list(SITES)
-        self.mend()
+        self.restore_links()
 
     @property
     def bootstrap(self) -> str:
@@ -63,7 +63,7 @@ class Sites(Cluster):
     def metadata(self, topic: str | None = None, nodes: Any = None) -> Any:
         return super().metadata(topic, nodes or self.brokers())
 
-    def mend(self) -> None:
+    def restore_links(self) -> None:
         self.serving = list(SITES)
         self.network.heal()
         for one, other in [("site-a", "site-b"), ("site-a", None), ("site-b", None)]:
@@ -181,7 +181,7 @@ def test_two_sites_resume_unattended(sites: Sites, lost: str, controller: int) -
     transactions.end(sites)
     check(sites, "orders", acknowledged)
 
-    sites.mend()
+    sites.restore_links()
     sites.start()
     sites.until_whole()
     # The site that has returned has every record too.
