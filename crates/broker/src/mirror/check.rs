@@ -158,9 +158,15 @@ impl Checker<'_> {
         if theirs.supports_opposite_mirrors {
             return;
         }
-        let opposite = theirs.mirrors.iter().map(|it| &it.mirror).filter(|it| {
-            *it.source_cluster_id == *context.cluster.id && it.options.copy_acls && it.new_topics.is_some()
-        });
+        let opposite = theirs.mirrors.iter().map(|it| &it.mirror);
+        let opposite =
+            opposite.filter(|it| *it.source_cluster_id == *context.cluster.id && it.new_topics.is_some());
+        self.result.warnings.extend(finding(
+            "Until the source is upgraded, a group that moves between the clusters can skip records, because no offset is copied \
+             back from the copies of these mirrors of the source",
+            opposite.clone().map(|it| it.name.as_str()).collect(),
+        ));
+        let opposite = opposite.filter(|it| it.options.copy_acls);
         self.result.warnings.extend(finding(
             "Until the source is upgraded, a revoked ACL comes back if this mirror selects the same topic or group as one of these \
              mirrors of the source, which copy this cluster's ACLs",

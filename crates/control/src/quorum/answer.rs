@@ -116,14 +116,11 @@ impl Quorum {
         let is_late_too = part.links.is_late() && is_before_leaders(asked.last_log_id);
         let may_lack_commits =
             part.lacks_registration(&request.head) || !part.links.recovery.admits(asked.last_log_id);
-        if is_late_too || part.links.has_lost_its_disk() || may_lack_commits {
-            if request.vote.term > 0 {
-                part.explain_abstention(request.head.sender_id);
-            }
-            let last = part.log.with_log(|log| log.last_log_id());
-            return Ok(super::types::VoteResponse::new(own_or_theirs(part), last, false));
+        let abstains = is_late_too || part.links.has_lost_its_disk() || may_lack_commits;
+        if abstains && request.vote.term > 0 {
+            part.explain_abstention(request.head.sender_id);
         }
-        if request.pre_vote && part.follows_leader_of_start() {
+        if abstains || (request.pre_vote && part.follows_leader_of_start()) {
             let last = part.log.with_log(|log| log.last_log_id());
             return Ok(super::types::VoteResponse::new(own_or_theirs(part), last, false));
         }

@@ -4,7 +4,8 @@ use super::switch::request;
 use super::*;
 use crate::admin::groups::{self, Group};
 use crate::admin::{Target, group_offsets};
-use crate::schema::api::ConsumerGroupHeartbeatRequest;
+use crate::schema::api::offset_fetch_request::OffsetFetchRequestTopic;
+use crate::schema::api::{ConsumerGroupHeartbeatRequest, OffsetFetchRequest};
 use crate::schema::mirror::GroupLocation;
 use crate::schema::text;
 
@@ -233,5 +234,101 @@ fn a_failback_leaves_the_other_direction_running_and_revives_no_group() {
         assert!(promoted.topics[0].error.is_none());
         assert_eq!(fail_back(target, source, "dr", SOURCE).await, [("a".to_owned(), true)]);
         assert_eq!(source.entry("b").unwrap().state, TopicState::Mirroring);
+    });
+}
+
+#[test]
+fn each_direction_can_be_failed_over_and_back_in_turn() {
+    with_clusters(1, async |net, source, target| {
+        let fail_back = async |from: &Cluster, to: &Cluster, mirror, address| {
+            let (cli, other, request) = (env(net, "cli"), access(address), request(mirror, None));
+            let done =
+                Box::pin(mirrors::failback(&cli, &from.admin, &to.admin, &other, &request)).await.unwrap();
+            Vec::from_iter(done.topics.into_iter().map(|it| (it.name, it.result.is_ok())))
+        };
+        connect(source, target).await;
+        let rounds = [
+            (source, target, "a", "dr", [SOURCE, TARGET]),
+            (target, source, "b", "opposite", [TARGET, SOURCE]),
+        ];
+        for (home, other, topic, mirror, [home_address, other_address]) in rounds {
+            let failover = MirrorChange::Topics { names: None, action: TopicAction::Failover };
+            mirrors::change(&other.admin, mirror, failover, false).await.unwrap();
+            other.reaches(topic, TopicState::Stopped).await;
+            assert_eq!(fail_back(home, other, "back", other_address).await, [(topic.to_owned(), true)]);
+            let back = mirrors::describe_one(&home.admin, "back", None).await.unwrap();
+            assert_eq!(back.mirror.options.topics, only(topic).topics);
+            let promoted = Box::pin(mirrors::promote(&home.admin, &request("back", None))).await.unwrap();
+            assert!(promoted.topics[0].error.is_none());
+            assert_eq!(fail_back(other, home, mirror, home_address).await, [(topic.to_owned(), true)]);
+        }
+    });
+}
+
+#[test]
+fn a_member_of_the_source_that_reads_other_topics_holds_up_neither_the_group_nor_a_promotion() {
+    with_clusters(1, async |_, source, target| {
+        connect(source, target).await;
+        source.create("unmirrored", &[]).await;
+        commit(source, "a", 9).await;
+        assert_eq!(heartbeat(source, &["unmirrored"], 0).await, Some(1));
+        assert_eq!(settled([source, target], "a").await, [Some(9); 2]);
+        assert_eq!(target.status().groups[0].source_members, 0);
+        heartbeat(target, &["a"], 0).await;
+        sleep(ROUNDS).await;
+        assert!(target.nodes[0].image().group_location("dr", "g") == Some(GroupLocation::Local));
+        let promoted = Box::pin(mirrors::promote(&target.admin, &request("dr", None))).await.unwrap();
+        assert!(promoted.topics[0].error.is_none());
+    });
+}
+
+#[test]
+fn groups_without_members_that_commit_on_their_own_topics_are_no_conflict() {
+    with_clusters(1, async |_, source, target| {
+        connect(source, target).await;
+        let homes = [(source, "a"), (target, "b")];
+        for (cluster, topic) in homes {
+            commit(cluster, topic, 4).await;
+        }
+        for (cluster, topic) in homes {
+            assert_eq!(settled([source, target], topic).await, [Some(4); 2]);
+            assert!(cluster.status().groups.iter().all(|it| it.error.is_none()));
+        }
+    });
+}
+
+/// The offset and the error code that a consumer of `g` gets for partition 0 of `topic`.
+async fn fetch_as_consumer(cluster: &Cluster, topic: &str) -> (i64, i16) {
+    let topics = Some(vec![OffsetFetchRequestTopic { name: text(topic).into(), partition_indexes: vec![0] }]);
+    let request =
+        OffsetFetchRequest { group_id: text("g").into(), topics, require_stable: true, ..Default::default() };
+    let response = cluster.admin.call(Target::Broker(1), 7..=7, &request).await.unwrap();
+    let partition = &response.topics[0].partitions[0];
+    (partition.committed_offset, partition.error_code)
+}
+
+#[test]
+fn a_running_group_finds_its_offset_on_a_new_copy_and_a_new_group_waits_only_for_one_round() {
+    with_clusters(1, async |_, source, target| {
+        source.create("unread", &[]).await;
+        source.write("a", 0, 50);
+        commit(source, "a", 20).await;
+        target.create("b", &[]).await;
+        commit(target, "b", 0).await;
+        heartbeat(target, &["a", "b", "unread"], 0).await;
+        mirrors::create(&target.admin, "dr", &access(SOURCE), &MirrorOptions::default(), false)
+            .await
+            .unwrap();
+        let started = tokio::time::Instant::now();
+        for (topic, expected) in [("a", 20), ("unread", -1)] {
+            loop {
+                assert!(started.elapsed() < ROUNDS);
+                let exists = target.entry(topic).is_some();
+                match fetch_as_consumer(target, topic).await {
+                    (offset, 0) if exists => break assert_eq!(offset, expected),
+                    _ => sleep(Duration::from_millis(10)).await,
+                }
+            }
+        }
     });
 }

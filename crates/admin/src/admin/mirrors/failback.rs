@@ -138,6 +138,7 @@ pub async fn failback(
     let locals = topics::describe(client, None).await?;
     let (mut hidden, mut left_running) = (None, Vec::new());
     if request.topics.is_none() {
+        failback_scope::omit_reversed_mirrors(&mut theirs, &ours, &request.mirror, &locals);
         left_running =
             failback_scope::omit_running_mirrors(&mut theirs, existing).map_err(AdminError::Other)?;
         Box::pin(hidden_topics::reject_local(client, &theirs, &locals)).await?;

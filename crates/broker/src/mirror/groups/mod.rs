@@ -26,6 +26,7 @@ use super::context::MirrorContext;
 use super::source::{self, in_time, printable};
 use super::stale_broker;
 use crate::admin::{AdminClient, AdminError};
+use crate::coordinator::group::mirror::new_copies::is_new_copy;
 use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::metadata::MetadataImage;
@@ -75,6 +76,13 @@ struct Discovery {
     source: Option<(Arc<AdminClient>, Listing)>,
     /// Set if groups may be missing.
     error: Option<SyncError>,
+}
+
+struct SyncResult {
+    /// Set if the round was incomplete.
+    error: Option<SyncError>,
+    /// The topics on which a group that is not held may lack an offset.
+    unsettled: BTreeSet<TopicId>,
 }
 
 /// The first of [`GroupOutcome::blockers`] for each topic.
@@ -226,10 +234,18 @@ impl GroupSync {
             let image = self.context.image();
             let is_copying =
                 self.has_new_topics(&image) || !self.topics_in(&image, TopicState::is_copying).is_empty();
+            let new_copies = self.new_copies(&image);
             drop(image);
             let found = self.discover(is_copying).await;
             let error = match &found {
-                Ok(found) => found.error.clone().or(self.sync(found, &found.names).await),
+                Ok(found) => {
+                    let synced = self.sync(found, &found.names).await;
+                    let error = found.error.clone().or(synced.error);
+                    if error.is_none() {
+                        self.release_new_copies(&new_copies, &synced.unsettled).await;
+                    }
+                    error
+                }
                 Err(why) => Some(why.clone()),
             };
             self.record_round(began, is_copying, error);
@@ -248,6 +264,23 @@ impl GroupSync {
                     self.sync(found, &waiting).await;
                 }
             }
+        }
+    }
+
+    /// The creation time of each copy whose consumers may wait for its first offsets.
+    fn new_copies(&self, image: &MetadataImage) -> Vec<(TopicId, Ms)> {
+        let now = self.context.env.clock.now();
+        let new = image.mirrored_topics().filter(|it| it.mirror == self.mirror && is_new_copy(it, now));
+        new.map(|it| (it.id, it.created_at)).collect()
+    }
+
+    /// Each round repeats this while a copy is new, because a group coordinator keeps it only in memory.
+    async fn release_new_copies(&self, copies: &[(TopicId, Ms)], unsettled: &BTreeSet<TopicId>) {
+        let first_unsettled = copies.iter().filter(|it| unsettled.contains(&it.0)).map(|it| it.1).min();
+        let settled = copies.iter().map(|it| it.1).filter(|at| first_unsettled.is_none_or(|it| *at < it));
+        if let Some(created_at) = settled.max() {
+            let image = self.context.image();
+            self.brokers(&image).call_every_shard(&|| ShardCall::SyncedUntil(created_at)).await;
         }
     }
 
@@ -342,18 +375,21 @@ impl GroupSync {
             .await
     }
 
-    /// Runs a round and reports its outcome in the status and the metadata. Returns an error if it was incomplete.
-    async fn sync(&self, found: &Discovery, names: &[String]) -> Option<SyncError> {
+    /// Runs a round and reports its outcome in the status and the metadata.
+    async fn sync(&self, found: &Discovery, names: &[String]) -> SyncResult {
         drop(self.final_sync.lock().await);
         let outcomes = self.round(found, names, true).await;
-        let error = blockers(&outcomes).remove(&None);
+        let mut error = blockers(&outcomes).remove(&None);
+        let unheld = outcomes.values().flatten().filter(|it| !it.is_held());
+        let unsettled = unheld.flat_map(|it| it.blockers.keys().flatten()).copied().collect_btree();
         let changes = self.record_outcomes(outcomes);
         for changes in changes.chunks(LOCATIONS_PER_REQUEST) {
             if let Err(why) = self.context.alter(&self.mirror, BrokerChange::Groups(changes.to_vec())).await {
-                return Some(SyncError::new("Cannot store the locations of groups", why));
+                error = Some(SyncError::new("Cannot store the locations of groups", why));
+                break;
             }
         }
-        error
+        SyncResult { error, unsettled }
     }
 
     fn record_outcomes(&self, outcomes: Outcomes) -> Vec<GroupChange> {

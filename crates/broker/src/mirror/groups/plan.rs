@@ -337,7 +337,7 @@ impl Planner<'_> {
         let mut offsets = ByPartition::new();
         let has_moved = local.state.as_ref().is_some_and(|it| it.phase == MirrorPhase::Moved)
             || local.unheld.as_ref().is_some_and(|it| it.has_moved);
-        if !has_moved || source.members > 0 || source.coordinator.is_none() || !source.unstable.is_empty() {
+        if !has_moved || source.is_in_use || source.coordinator.is_none() || !source.unstable.is_empty() {
             return offsets;
         }
         for (topic, index, copy) in local.unheld.iter().flat_map(|it| each(&it.offsets)) {

@@ -26,6 +26,7 @@ fn source(offset: Offset, members: u32) -> SourceGroup {
     SourceGroup {
         coordinator: Some(1),
         members,
+        is_in_use: members > 0,
         topics: [TOPIC].into(),
         offsets: offsets(offset, 3),
         ..SourceGroup::absent()

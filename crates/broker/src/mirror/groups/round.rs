@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::brokers::LocalBrokers;
 use super::copy_back;
 use super::history::GroupHistory;
-use super::plan::{AgreedOffsets, GroupPlan, Planner, record_written, topics_with_high_offsets};
+use super::plan::{AgreedOffsets, GroupPlan, Planner, each, record_written, topics_with_high_offsets};
 use super::source_groups::{Listing, SourceEnds, SourceGroup, SourceGroups, SourceReader};
 use crate::admin::AdminError;
 use crate::coordinator::group::mirror::rpc::{ByPartition, LocalGroup, Position, ShardCall};
@@ -48,6 +48,12 @@ pub(super) struct GroupOutcome {
     pub(super) skipped: Option<Option<SkippedGroup>>,
     /// The same for the offsets on the source's copies of local topics.
     pub(super) not_copied_back: Option<Option<SkippedGroup>>,
+}
+
+impl GroupOutcome {
+    pub(super) fn is_held(&self) -> bool {
+        self.status.as_ref().is_some_and(|it| it.location == GroupLocation::Source)
+    }
 }
 
 /// An error means that the group's local coordinator did not respond.
@@ -230,6 +236,9 @@ impl SyncedGroup<'_> {
             source.filter(|it| !it.topics.is_empty() || !it.knows_topics).map_or(0, |it| it.members);
         let is_own = local.unheld.as_ref().is_none_or(|it| !it.has_followed);
         let reads_only_local_topics = local.unheld.as_ref().is_some_and(|it| it.reads_only_local_topics);
+        let uses_copies = local.unheld.as_ref().is_none_or(|it| {
+            (local.members > 0 && !reads_only_local_topics) || each(&it.offsets).any(|it| !it.2.is_copied)
+        });
         let stale = (!plan.stale.is_empty()).then_some(if is_own { OWN_GROUP } else { STALE });
         let conflict = match state.map(|it| it.phase) {
             _ if !is_in_both || source.is_none() => None,
@@ -237,7 +246,7 @@ impl SyncedGroup<'_> {
             Some(MirrorPhase::Moved) if source_members > 0 && !reads_only_local_topics => {
                 Some("it has moved here, but has members at the source")
             }
-            None if is_own && !reads_only_local_topics => Some(OWN_GROUP),
+            None if is_own && uses_copies && !reads_only_local_topics => Some(OWN_GROUP),
             _ => stale,
         };
         let skipped = match (source, &failure) {
@@ -266,10 +275,9 @@ impl SyncedGroup<'_> {
                 .or(conflict.or(delay).map(str::to_owned))
                 .map(|it| super::printable(&it)),
         });
-        let is_held = status.as_ref().is_some_and(|it| it.location == GroupLocation::Source);
-        let is_waiting =
-            is_held && (local.members > 0 || state.is_some_and(|it| !it.has_copies(planner.image)));
-        GroupOutcome { status, is_waiting, blockers, skipped, not_copied_back: None }
+        let outcome = GroupOutcome { status, blockers, skipped, ..GroupOutcome::default() };
+        let may_end = local.members > 0 || state.is_some_and(|it| !it.has_copies(planner.image));
+        GroupOutcome { is_waiting: outcome.is_held() && may_end, ..outcome }
     }
 }
 

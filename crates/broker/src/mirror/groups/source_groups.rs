@@ -32,7 +32,10 @@ const NAMES_BYTES_MAX: usize = 16 << 20;
 pub(super) struct SourceGroup {
     /// `None` if the source does not have the group, or the mirror does not select it.
     pub(super) coordinator: Option<NodeId>,
+    /// The members that subscribe to one of the mirror's topics, or may do so.
     pub(super) members: u32,
+    /// True if it has any member, so that the source rejects the commits of other clients.
+    pub(super) is_in_use: bool,
     /// A client that is no member has just committed, as a consumer with `assign()` does. [`super::history`] sets it.
     pub(super) has_committer: bool,
     /// The topics that it subscribes to or has offsets for.
@@ -221,12 +224,16 @@ impl SourceReader<'_> {
         {
             let mut group = SourceGroup::absent();
             if found.group_state.as_str() != "Dead" || found.error_code != 0 {
-                self.described(&mut group, broker, (found.error_code, found.members.len()), Vec::new());
+                self.described(&mut group, broker, found.error_code);
             }
-            for member in found.members.into_iter().filter(|_| found.protocol_type.as_str() == "consumer") {
-                let names = classic_subscription(member.member_metadata);
-                group.knows_topics &= names.is_some();
-                group.topics.extend(names.iter().flatten().filter_map(|it| self.copy_of(it)));
+            for member in found.members {
+                let is_consumer = found.protocol_type.as_str() == "consumer";
+                let names = is_consumer.then(|| classic_subscription(member.member_metadata)).flatten();
+                group.knows_topics &= names.is_some() || !is_consumer;
+                self.add_member(
+                    &mut group,
+                    names.as_ref().map(|it| it.iter().map(|it| it.as_str()).collect()),
+                );
             }
             groups.insert(found.group_id.to_string(), group);
         }
@@ -246,40 +253,50 @@ impl SourceReader<'_> {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(group_ids);
         for found in if_supported(self.client.call(Target::Broker(broker), 0..=1, &request).await)?.groups {
             let Some(group) = groups.get_mut(found.group_id.as_str()) else { continue };
-            let subscribed = found.members.iter().flat_map(|it| &it.subscribed_topic_names);
-            let assigned = found.members.iter().flat_map(|it| &it.target_assignment.topic_partitions);
-            let names = subscribed.chain(assigned.map(|it| &it.topic_name)).map(|it| it.as_str()).collect();
-            self.described(group, broker, (found.error_code, found.members.len()), names);
+            self.described(group, broker, found.error_code);
+            for member in &found.members {
+                let assigned = [&member.assignment, &member.target_assignment].map(|it| &it.topic_partitions);
+                let assigned = assigned.into_iter().flatten().map(|it| &it.topic_name);
+                let names = member.subscribed_topic_names.iter().chain(assigned);
+                self.add_member(group, Some(names.map(|it| it.as_str()).collect()));
+            }
         }
         let Some(group_ids) = missing(groups) else { return Ok(()) };
         let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
         for found in if_supported(self.client.call(Target::Broker(broker), 0..=1, &request).await)?.groups {
             let Some(group) = groups.get_mut(found.group_id.as_str()) else { continue };
-            let subtopologies = found.topology.and_then(|it| it.subtopologies).unwrap_or_default();
-            let names = subtopologies.iter().flat_map(|it| &it.source_topics).map(|it| it.as_str()).collect();
-            self.described(group, broker, (found.error_code, found.members.len()), names);
+            self.described(group, broker, found.error_code);
+            let subtopologies = found.topology.and_then(|it| it.subtopologies);
+            let names: Option<Vec<&str>> = subtopologies.as_ref().map(|all| {
+                let repartition =
+                    all.iter().flat_map(|it| &it.repartition_source_topics).map(|it| it.name.as_str());
+                all.iter().flat_map(|it| &it.source_topics).map(|it| it.as_str()).chain(repartition).collect()
+            });
+            group.topics.extend(names.iter().flatten().filter_map(|it| self.copy_of(it)));
+            found.members.iter().for_each(|_| self.add_member(group, names.clone()));
         }
         Ok(())
     }
 
-    fn described(
-        &self,
-        group: &mut SourceGroup,
-        broker: NodeId,
-        (error_code, members): (i16, usize),
-        topics: Vec<&str>,
-    ) {
+    fn described(&self, group: &mut SourceGroup, broker: NodeId, error_code: i16) {
         match ErrorCode::from_answer(error_code) {
             ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => return,
             // A member is assigned a topic that the mirror's user may not describe.
-            ErrorCode::TopicAuthorizationFailed => (group.members, group.knows_topics) = (1, false),
-            _ => {
-                group.check(error_code);
-                group.members = members.try_into().unwrap_or(u32::MAX);
+            ErrorCode::TopicAuthorizationFailed => {
+                group.knows_topics = false;
+                self.add_member(group, None);
             }
+            _ => group.check(error_code),
         }
         group.coordinator = Some(broker);
-        group.topics.extend(topics.into_iter().filter_map(|it| self.copy_of(it)));
+    }
+
+    /// `topics` is `None` if the member's subscription is unknown.
+    fn add_member(&self, group: &mut SourceGroup, topics: Option<Vec<&str>>) {
+        let copies = topics.map(|all| Vec::from_iter(all.into_iter().filter_map(|it| self.copy_of(it))));
+        group.is_in_use = true;
+        group.members += u32::from(copies.as_ref().is_none_or(|it| !it.is_empty()));
+        group.topics.extend(copies.into_iter().flatten());
     }
 
     async fn fetch_offsets(&self, target: Target, groups: &mut SourceGroups) -> Result<(), AdminError> {

@@ -275,7 +275,10 @@ impl Shard for GroupShard {
                 let reply = handle_commit(hard, soft, cx, commit, out);
                 out.reply(ticket, Reply::Commit(reply));
             }
-            Command::Fetch(fetch) => out.reply(ticket, Reply::Fetch(offsets::fetch(hard, &fetch))),
+            Command::Fetch(fetch) => {
+                let fetched = mirror::new_copies::fetch(hard, &soft.mirror_holds, cx.cluster, &fetch, cx.now);
+                out.reply(ticket, Reply::Fetch(fetched));
+            }
             Command::DeleteOffsets(delete) => {
                 let reply = handle_delete_offsets(hard, soft, &delete, out);
                 out.reply(ticket, Reply::DeleteOffsets(reply));

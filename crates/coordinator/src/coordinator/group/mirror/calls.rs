@@ -7,7 +7,7 @@ use super::rpc::{
     UnheldGroup,
 };
 use super::withheld::{Withheld, subscribes};
-use super::{Accuracy, GroupMirror, MirrorPhase, hold, origin, state};
+use super::{Accuracy, GroupMirror, MirrorPhase, hold, new_copies, origin, state};
 use crate::coordinator::group::activity::NON_MEMBER_ACTIVE_MS;
 use crate::coordinator::group::config::GroupConfigs;
 use crate::coordinator::group::record::GroupRecord;
@@ -75,6 +75,12 @@ pub fn handle(
             }
         }
         ShardCall::Rewind(topics) => result.error = shard.rewind(&topics).err().map(str::to_owned),
+        ShardCall::SyncedUntil(created_at) => {
+            let (image, all) = (shard.cx.cluster, &mut shard.soft.mirror_holds.synced_until);
+            all.retain(|name, _| image.mirror(name).is_some());
+            let known = all.entry(mirror.to_owned()).or_default();
+            *known = created_at.max(*known);
+        }
     }
     result
 }
@@ -193,13 +199,17 @@ impl MirrorCall<'_, '_> {
     fn describe_unheld(&self, id: &GroupId) -> UnheldGroup {
         let (record, image) = (self.hard.mirror(id), self.cx.cluster);
         let copy = |name: &str| image.mirror_copy(image.topics().id_of(name));
+        let may_read_copy = |name: &str| {
+            copy(name).is_some()
+                && !new_copies::awaits_offsets(&self.soft.mirror_holds, image, name, self.cx.now)
+        };
         let mut committed = self.hard.offsets.of(id).into_iter().flat_map(|it| it.keys());
         let mut group = UnheldGroup {
             has_followed: record.is_some(),
             has_moved: record.is_some_and(|it| it.has_moved()),
             has_other_topics: committed.any(|name| copy(name).is_some_and(|it| it.mirror != self.mirror)),
             reads_only_local_topics: summary::member_count(self.hard, self.soft, id) > 0
-                && !subscribes(self.hard, self.soft, id, &|name| copy(name).is_some()),
+                && !subscribes(self.hard, self.soft, id, &may_read_copy),
             ..UnheldGroup::default()
         };
         let stored = |it: &CommittedOffset| StoredOffset {

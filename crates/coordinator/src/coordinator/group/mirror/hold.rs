@@ -31,6 +31,8 @@ pub(in super::super) struct MirrorHolds {
     /// When a client that ignores empty assignments, such as Kafka Streams, last tried to join.
     deferred_joins: BTreeMap<GroupId, Ms>,
     load_check: Option<TimerId>,
+    /// By mirror, the creation time up to which its copies have the source's offsets.
+    pub(super) synced_until: BTreeMap<String, Ms>,
 }
 
 pub(in super::super) fn record_deferred_join(hard: &Hard, soft: &mut Soft, id: &GroupId, monotonic: Ms) {

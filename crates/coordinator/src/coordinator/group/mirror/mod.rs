@@ -8,6 +8,7 @@
 mod calls;
 mod copy_back;
 pub(super) mod hold;
+pub mod new_copies;
 pub(super) mod origin;
 pub mod rpc;
 pub(super) mod state;

@@ -44,6 +44,8 @@ pub enum ShardCall {
     CopyBack(Vec<(String, CopyBack)>),
     /// Holds the groups of `Truncating` topics, and lowers their offsets to the truncation points.
     Rewind(Vec<TopicVersion>),
+    /// The copies that were created up to this time have the source's offsets.
+    SyncedUntil(Ms),
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -116,7 +118,7 @@ pub struct UnheldGroup {
     pub has_moved: bool,
     /// True if the group has offsets on the copies of other mirrors.
     pub has_other_topics: bool,
-    /// True if the group has members, and none of them subscribes to a copy.
+    /// True if the group has members, and none of them subscribes to a copy, except for one whose offsets they wait for.
     #[serde(default)]
     pub reads_only_local_topics: bool,
     /// All offsets on the mirror's topics.
