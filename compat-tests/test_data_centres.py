@@ -4,6 +4,7 @@ import re
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -209,6 +210,22 @@ def test_a_partition_without_a_replica_in_the_other_site_rejects_writes_and_says
     cli(sites, "configs set --topic misplaced min.insync.racks=1")
     cli(sites, "produce misplaced", "x\n")
     assert "only 2 different values" in cli(sites, "configs set --topic orders min.insync.racks=3", status=1).stderr
+    assert "set it to 1" in cli(sites, "configs delete --broker-defaults min.insync.racks --yes").stderr
+
+
+@pytest.mark.long
+def test_a_site_is_stopped_for_maintenance_and_a_missing_witness_is_reported(sites: Sites) -> None:
+    assert "NO_WITNESS" not in findings(sites)
+    stopped = [sites.node(it) for it in SITES["site-b"]]
+    sites.serving = ["site-a"]
+    with ThreadPoolExecutor() as pool:
+        assert [status for status, *_ in pool.map(lambda it: it.stop(), stopped)] == [0, 0]
+    cli(sites, "produce orders", "x\n")
+    sites.restore_links()
+    sites.start()
+    sites.until_whole()
+    cli(sites, f"cluster controllers remove {WITNESS} --yes")
+    until("health warns", lambda: "only the voters" in findings(sites).get("NO_WITNESS", ""))
 
 
 def test_three_zones_lose_one_and_read_locally(ends: Callable[[Any], Any]) -> None:

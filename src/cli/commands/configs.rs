@@ -8,6 +8,7 @@ use crate::admin::data_loss::LossCheck;
 use crate::admin::items::item_error;
 use crate::admin::{AdminClient, AdminError};
 use crate::config::{Props, broker, remote_storage};
+use crate::metadata::racks::MIN_RACKS;
 use crate::types::{CollectBTree, NodeId};
 
 #[derive(clap::Args)]
@@ -146,6 +147,11 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &ConfigsArgs) -> Result<
             let changes: Vec<_> = changes.collect();
             let (client, resource) = (cx.connect().await?, resource.resource());
             warn_of_data_loss(cx, &client, &resource, &changes).await;
+            if resource.kind == ConfigKind::Broker && keys.iter().any(|it| it == MIN_RACKS) {
+                cx.out.warn_once(
+                    "If a running node has min.insync.racks in its file, the controller stores that value again. To turn it off, set it to 1",
+                );
+            }
             cx.out.confirm(*confirmation, &format!("Delete {} of {resource}?", keys.join(", ")))?;
             alter(cx, &client, &resource, changes, confirmation.dry_run, ["delete", "Deleted"]).await
         }

@@ -181,6 +181,9 @@ codes! {
     RacksNotSpanned = "RACKS_NOT_SPANNED", Warning, "topics-at-risk",
         "Partitions have their replicas in fewer racks than they could",
         "Run `ottla cluster balance` once the brokers of the other racks are online.";
+    NoWitness = "NO_WITNESS", Warning, "topics-at-risk",
+        "The controllers would lose their majority with one site, and could not waive min.insync.racks",
+        "Run one controller in each site, and one in a third place. Compare that with `ottla cluster controllers list`.";
     LeaderRackUnknown = "LEADER_RACK_UNKNOWN", Warning, "settings-ignored",
         "Leaders should be in a rack that no broker has, so the setting has no effect",
         "Compare the setting with the racks in `ottla cluster describe`, and correct or delete it.";

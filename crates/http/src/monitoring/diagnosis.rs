@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_util::future::{join_all, join4};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::health::sample_quorum_within;
 use super::{Monitor, NodeState};
 use crate::admin::explain::Severity;
 use crate::admin::health::{
     BrokerEvidence, CHECK_TIMEOUT, Code, Conditions, ControllerState, Diagnosis, Evidence, MetadataProblems,
     QuorumProblem, ReportQuery, VOTER_LAG_MAX_MS,
 };
+use crate::api::cluster::quorum_sample::sample_quorum_within;
 use crate::api::cluster::{controller_report, node_report, warnings};
 use crate::api::{Broker, Services};
 use crate::types::{NodeId, Offset};

@@ -22,6 +22,7 @@ mod hanging_transactions;
 mod health_trial;
 pub mod node_report;
 pub mod peer_access;
+pub mod quorum_sample;
 mod raft;
 mod raft_voters;
 mod remove_raft_voter;

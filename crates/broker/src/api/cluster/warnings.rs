@@ -6,10 +6,11 @@ mod peers;
 mod placement;
 mod racks;
 pub(super) mod settings;
+mod witness;
 
 use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::join5;
 use tokio::time::Instant;
 
 pub use self::peers::has_credentials_for;
@@ -40,11 +41,12 @@ pub async fn of_cluster(broker: &Broker) -> NodeReport {
     });
     let (began, others) = (Instant::now(), peers::other_brokers(broker));
     let deadline = began + TIMEOUT;
-    let (placement, reports, active_controller, controller_clocks) = join4(
+    let (placement, reports, active_controller, controller_clocks, witness) = join5(
         scan,
         peers::reports(broker, &others, deadline),
         Box::pin(settings::of_controller(broker, deadline)),
         Box::pin(clocks::of_controllers(broker, &others, began, deadline)),
+        Box::pin(witness::check(broker, TIMEOUT)),
     )
     .await;
     let skews = clocks::skews(broker, began, &reports, controller_clocks);
@@ -55,7 +57,7 @@ pub async fn of_cluster(broker: &Broker) -> NodeReport {
     add_unless_silenced(
         &mut report.notices,
         &broker.layers.load(),
-        placement.into_iter().flatten().chain(differences).chain(skews),
+        placement.into_iter().flatten().chain(differences).chain(skews).chain(witness),
     );
     report
 }
