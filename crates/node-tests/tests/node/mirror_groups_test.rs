@@ -16,6 +16,7 @@ use crate::schema::text;
 struct Consumer<'a> {
     cluster: &'a Cluster,
     epoch: i32,
+    topics: &'a [&'a str],
 }
 
 fn group(id: &str) -> Group {
@@ -57,7 +58,7 @@ impl Consumer<'_> {
             .with_member_id(text("m"))
             .with_member_epoch(epoch)
             .with_rebalance_timeout_ms(10_000)
-            .with_subscribed_topic_names(Some(vec![text("a").into()]))
+            .with_subscribed_topic_names(Some(self.topics.iter().map(|it| text(it).into()).collect()))
             .with_topic_partitions(Some(Vec::new()));
         let response = self.cluster.admin.call(self.coordinator().await, 1..=1, &request).await.unwrap();
         assert_eq!(response.error_code, 0);
@@ -95,7 +96,8 @@ impl Consumer<'_> {
 
 /// The source has 10 records and an active member. The target's member waits.
 async fn consumers<'a>(source: &'a Cluster, target: &'a Cluster, offset: i64) -> [Consumer<'a>; 2] {
-    let [mut there, mut here] = [source, target].map(|cluster| Consumer { cluster, epoch: 0 });
+    let [mut there, mut here] =
+        [source, target].map(|cluster| Consumer { cluster, epoch: 0, topics: &["a"] });
     source.write("a", 0, 10);
     reset(source, "g", offset).await;
     assert!(there.heartbeat(0).await);
@@ -185,7 +187,8 @@ fn a_group_follows_two_mirrors_and_moves_with_the_last_offsets_of_both() {
         mirror_first_topic(source, target).await;
         mirrors::create(&target.admin, "another", &access(SOURCE), &only("b"), false).await.unwrap();
         until_offsets(target, &[2, 2]).await;
-        let [mut there, mut here] = [source, target].map(|cluster| Consumer { cluster, epoch: 0 });
+        let [mut there, mut here] =
+            [source, target].map(|cluster| Consumer { cluster, epoch: 0, topics: &["a", "b"] });
         assert!(there.heartbeat(0).await && !here.resumes_within(2_000).await);
         there.commit(5).await;
         there.heartbeat(-1).await;
@@ -193,6 +196,22 @@ fn a_group_follows_two_mirrors_and_moves_with_the_last_offsets_of_both() {
         assert!(here.resumes_within(1_000).await);
         let offsets = group_offsets::committed(&target.admin, &group("g")).await.unwrap();
         assert_eq!(Vec::from_iter(offsets.values().filter_map(|it| it.offset)), [5, 7]);
+    });
+}
+
+#[test]
+fn a_group_of_two_mirrors_moves_on_one_topic_while_the_source_reads_the_other() {
+    with_clusters(1, async |_, source, target| {
+        mirror_first_topic(source, target).await;
+        mirrors::create(&target.admin, "another", &access(SOURCE), &only("b"), false).await.unwrap();
+        until_offsets(target, &[2, 2]).await;
+        let mut there = Consumer { cluster: source, epoch: 0, topics: &["b"] };
+        let mut here = Consumer { cluster: target, epoch: 0, topics: &["a"] };
+        assert!(there.heartbeat(0).await && here.resumes_within(7_000).await);
+        here.commit(4).await;
+        there.heartbeat(-1).await;
+        reset_on(source, "g", "b", 7).await;
+        until_offsets(target, &[4, 7]).await;
     });
 }
 

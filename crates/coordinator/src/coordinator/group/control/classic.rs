@@ -22,7 +22,7 @@ pub(in super::super) fn withhold_partitions(
     image: &MetadataImage,
     withheld: &Withheld,
 ) {
-    if withheld.is_nothing() || (matches!(withheld, Withheld::Copies(_)) && !group.is_of_consumers()) {
+    if withheld.is_nothing() || (matches!(withheld, Withheld::Copies { .. }) && !group.is_of_consumers()) {
         return;
     }
     for (_, bytes) in &mut sync.assignments {

@@ -85,7 +85,7 @@ pub(in super::super) fn may_join(join: &Join, image: &MetadataImage, withheld: &
     match withheld {
         Withheld::Nothing => true,
         Withheld::All => is_steerable,
-        Withheld::Copies(_) => {
+        Withheld::Copies { .. } => {
             is_steerable
                 || !is_consumer
                 || !consumer_subscribes(&join.protocols, &|name| withheld.contains_name(image, name))

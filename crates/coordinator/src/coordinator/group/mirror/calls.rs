@@ -134,6 +134,18 @@ impl MirrorCall<'_, '_> {
         hold::states(self.hard, id).filter(|it| it.is_following() && it.mirror != self.mirror)
     }
 
+    /// True if members subscribe to a topic of another mirror that is not ready to move the group. A deferred join may name any topic.
+    fn awaits_other_mirror(&self, id: &GroupId) -> bool {
+        let image = self.cx.cluster;
+        self.other_holds(id).filter(|it| !it.is_ready).any(|other| {
+            let is_its_topic = |name: &str| {
+                image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| it.mirror == other.mirror)
+            };
+            hold::is_joining(self.soft, id, self.cx.monotonic)
+                || subscribes(self.hard, self.soft, id, &is_its_topic)
+        })
+    }
+
     /// True if a member may own a partition of the topic.
     fn is_read(&self, id: &GroupId, topic: &Topic) -> bool {
         !Withheld::by_mirrors(self.hard, id).contains(self.cx.cluster, topic.id)
@@ -191,7 +203,7 @@ impl MirrorCall<'_, '_> {
             may_follow: self.may_follow(id),
             may_return: self.may_return(id),
             offsets: self.positions(id),
-            awaits_other_mirror: self.other_holds(id).any(|it| !it.is_ready),
+            awaits_other_mirror: self.awaits_other_mirror(id),
             unheld: (!self.is_following(id)).then(|| self.describe_unheld(id)),
         }
     }
@@ -247,8 +259,7 @@ impl MirrorCall<'_, '_> {
     }
 
     fn check(&self, id: &GroupId, write: &GroupWrite) -> Result<(), &'static str> {
-        let moves_early =
-            write.state.phase == MirrorPhase::Moved && self.other_holds(id).any(|it| !it.is_ready);
+        let moves_early = write.state.phase == MirrorPhase::Moved && self.awaits_other_mirror(id);
         if write.version != self.version(id) || !(self.may_follow(id) || self.may_return(id)) || moves_early {
             return Err(GROUP_CHANGED);
         }
@@ -278,7 +289,7 @@ impl MirrorCall<'_, '_> {
         }
         let mut states = vec![write.state.clone()];
         if write.state.phase == MirrorPhase::Moved {
-            states.extend(self.other_holds(id).map(hold::moved));
+            states.extend(self.other_holds(id).filter(|it| it.is_ready).map(hold::moved));
         }
         let others = hold::states(self.hard, id).filter(|it| it.mirror != self.mirror).cloned();
         let state_record = state::record(id, others.chain([write.state.clone()]).collect(), self.cx.now);

@@ -218,7 +218,7 @@ pub(in super::super) fn release_switched(
         }
         // The topics that the group follows stay withheld until its state says otherwise.
         let withheld = Withheld::in_states(kept.into_iter());
-        let is_followed = |topic: &TopicId| matches!(&withheld, Withheld::Copies(it) if it.contains(topic));
+        let is_followed = |topic: &TopicId| matches!(&withheld, Withheld::Copies { followed, .. } if followed.contains(topic));
         let has_flipped =
             |name: &str| flipped.get(&image.topics().id_of(name)).is_some_and(|it| !is_followed(it));
         if subscribes(hard, soft, id, &has_flipped) {

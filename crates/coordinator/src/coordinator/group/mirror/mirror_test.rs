@@ -236,7 +236,9 @@ impl TestShard {
 fn a_group_of_two_mirrors_moves_when_both_are_ready() {
     let mut shard = TestShard::following();
     shard.image = image_with(Mirroring, "second");
-    assert_eq!(shard.beat(heartbeat("m", 0, &[])), (2, vec![]));
+    let mut join = heartbeat("m", 0, &[]);
+    join.names.as_mut().unwrap().push("other".into());
+    assert_eq!(shard.beat(join), (2, vec![]));
     assert!(shard.write_second(Following, false));
     shard.fail_over();
     let first = shard.prepare(state(Following, Exact), 15);
@@ -245,6 +247,18 @@ fn a_group_of_two_mirrors_moves_when_both_are_ready() {
     assert!(shard.write_second(Following, true) && shard.copy(Moved, Exact, 20));
     assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![0, 1]));
     assert!(!shard.write_second(Following, false));
+}
+
+#[test]
+fn a_group_moves_in_the_one_mirror_whose_topics_its_members_read() {
+    let mut shard = TestShard::following();
+    shard.image = image_with(Mirroring, "second");
+    assert_eq!(shard.beat(heartbeat("m", 0, &[])), (2, vec![]));
+    assert!(shard.write_second(Following, false));
+    assert!(!shard.local().awaits_other_mirror && shard.copy(Moved, Exact, 20));
+    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![0, 1]));
+    assert_eq!((shard.commit("m", 3, 21), shard.hard.holding_mirror("g")), (Ok(()), Some("second")));
+    assert!(shard.write_second(Following, false), "the other mirror still copies offsets");
 }
 
 #[test]

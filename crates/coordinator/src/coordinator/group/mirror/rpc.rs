@@ -102,7 +102,7 @@ pub struct LocalGroup {
     pub may_return: bool,
     /// The offsets on the mirror's topics. For a group that has moved, only those that clients have committed here since.
     pub offsets: ByPartition<Position>,
-    /// True if another mirror holds the group, and is not ready to move it.
+    /// True if members also wait for another mirror, which is not ready to move the group.
     #[serde(default)]
     pub awaits_other_mirror: bool,
     /// `None` if this mirror holds the group, or the coordinator runs an older release.

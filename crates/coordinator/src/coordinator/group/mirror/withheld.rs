@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{GroupMirror, hold};
+use super::{GroupMirror, MirrorPhase, hold};
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::Protocol;
 use crate::coordinator::group::consumer::protocol;
@@ -10,15 +10,19 @@ use crate::coordinator::group::control::Control;
 use crate::coordinator::group::shard::Soft;
 use crate::coordinator::group::state::{Group, Hard};
 use crate::metadata::MetadataImage;
-use crate::types::{CollectBTree, TopicId};
+use crate::types::TopicId;
 
 #[derive(Debug)]
 pub(in super::super) enum Withheld {
     Nothing,
     /// An operator pauses or seeks the group.
     All,
-    /// A mirror holds the group. It withholds every copy, and these topics, whose offsets may not be final although they are switched.
-    Copies(BTreeSet<TopicId>),
+    /// A mirror holds the group. It withholds copies, and the `followed` topics, whose offsets may not be final although they are switched.
+    Copies {
+        followed: BTreeSet<TopicId>,
+        /// The group has moved in these mirrors, so it reads their copies.
+        moved: Vec<String>,
+    },
 }
 
 impl Withheld {
@@ -35,11 +39,16 @@ impl Withheld {
     }
 
     pub(super) fn in_states<'a>(states: impl Iterator<Item = &'a GroupMirror>) -> Withheld {
-        let mut holds = states.filter(|it| it.is_following()).peekable();
-        if holds.peek().is_none() {
-            return Withheld::Nothing;
+        let (mut followed, mut moved) = (None::<BTreeSet<TopicId>>, Vec::new());
+        for state in states {
+            if state.is_following() {
+                followed.get_or_insert_default().extend(state.topics.difference(&state.switched));
+            } else if state.phase == MirrorPhase::Moved {
+                moved.push(&state.mirror);
+            }
         }
-        Withheld::Copies(holds.flat_map(|it| it.topics.difference(&it.switched)).copied().collect_btree())
+        let Some(followed) = followed else { return Withheld::Nothing };
+        Withheld::Copies { followed, moved: moved.into_iter().cloned().collect() }
     }
 
     pub(in super::super) fn is_nothing(&self) -> bool {
@@ -50,7 +59,10 @@ impl Withheld {
         match self {
             Withheld::Nothing => false,
             Withheld::All => true,
-            Withheld::Copies(followed) => followed.contains(&topic) || image.mirror_copy(topic).is_some(),
+            Withheld::Copies { followed, moved } => {
+                followed.contains(&topic)
+                    || image.mirror_copy(topic).is_some_and(|it| !moved.contains(&it.mirror))
+            }
         }
     }
 
