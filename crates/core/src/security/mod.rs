@@ -10,7 +10,7 @@ pub mod java_regex;
 pub mod lanes;
 mod node_security;
 pub mod oauth;
-mod principal;
+pub mod principal;
 pub mod quota;
 pub mod rejections;
 pub mod sasl;
