@@ -201,3 +201,27 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
         cli(cluster, line)
         until("the feature level changes", lambda expected=expected: mentions() >= expected)
     restart_as(released)
+
+
+def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unused(ends, released):
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    cluster = ends(Cluster("mixed-groups", nodes=2, controllers=1, properties=authorizer))
+    new, old = cluster.nodes
+    old.program = released
+    cluster.start()
+    denial = "--deny-principal Group:guests --operation Read --topic orders"
+    uses = {f"acls add {denial}": f"acls remove {denial} --yes", "users join ann guests": "users leave ann guests"}
+    for line in uses:
+        done = cli(new, line, status=1)
+        assert "need every node to be upgraded" in done.stdout + done.stderr
+
+    def restart_as(program: Path) -> None:
+        old.stop()
+        old.program = program
+        cluster.start()
+
+    restart_as(places.OTTLA)
+    for line in [*uses, *uses.values()]:
+        cli(new, line)
+    until("the broker has the last change", lambda: "guests" not in cli(old, "users groups").stdout)
+    restart_as(released)

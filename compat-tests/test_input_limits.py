@@ -308,6 +308,8 @@ FORMS = {
     "/acls/delete": ACL,
     "/users/edit": ({"user": "u", "name": "u", "mechanism": "SCRAM-SHA-256", "password": "p"}, "password:quotes user:controls"),
     "/users/delete": ({"mechanism": "SCRAM-SHA-256"}, "user:controls"),
+    "/users/groups/join": ({"user": "u", "group": "g"}, "user:controls group:controls"),
+    "/users/groups/leave": ({"user": "u", "group": "g"}, "user:controls group:controls"),
     "/quotas/new": ({"producer_byte_rate": "1"}, "user:controls"),
     "/quotas/edit": ({"user": "u"}, "producer_byte_rate:controls"),
     "/explain": ({"kind": "topic"}, "name:controls"),
@@ -316,7 +318,7 @@ FORMS = {
 PAGES = """/broker /counters /topics /topics/deleted /topics/reassignments /topic /topic/groups /topic/producers /topic/explain /topic/settings /topic/record
     /topic/record/download /groups /group /group/members /group/rebalances /group/explain /transactions /mirrors /mirror /mirror/groups /clients /acls /users
     /quotas /explain/partition /explain/access /schemas /schema /schema/compare /assets/console.css /assets/console.js /assets/icon.svg /login
-    /runbook""".split()
+    /runbook /users/groups""".split()
 MONITORING = ["/", "/metrics", "/health/live", "/health/ready", "/health/in-sync", "/health/cluster", "/health/safe-to-stop"]
 
 
@@ -509,6 +511,7 @@ RPCS = [
     filled("CollectLoad", 10062, "tags", lambda *_: bytes(9) + wire.unsigned(120_000) + b"".join(wire.unsigned(it) + b"\0" for it in range(120_000))),
     mirror_call("AlterRestore", 10070, "ids", lambda n: '{"Change":[{"Seal":[' + listed(f'"{TOPIC_ID}"', n) + "]},true]}", 500_000 - 4, "500000 JSON values"),
     filled("RestoreLogs", 10071, "batches", lambda _, size: struct.pack(">i", 1000) + b"\2" + UUID + bytes(20) + b"\2" + small_batches(size) + bytes(2)),
+    long_text("AlterUserGroups", 10090, b"\2", compact(b"g") + b"\1\0\0"),
     long_text("ReportRacks", 10080, bytes(16) + b"\2", b"\1"),
 ]
 INPUTS = [*REGISTRY, *CONSOLE, *RPCS]

@@ -93,7 +93,7 @@ enum Command {
     /// List, add and remove ACLs
     #[command(alias = "acl")]
     Acls(commands::acls::AclsArgs),
-    /// Manage SCRAM users
+    /// Manage SCRAM users and groups of users
     #[command(alias = "user")]
     Users(commands::users::UsersArgs),
     /// List, set and delete client quotas

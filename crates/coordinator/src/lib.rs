@@ -6,7 +6,7 @@
 use ottla_control::controller;
 #[cfg(test)]
 use ottla_core::sim;
-use ottla_core::{client, config, env, metadata, schema, telemetry, types, wire};
+use ottla_core::{client, config, env, metadata, schema, security, telemetry, types, wire};
 use ottla_replica::replica;
 use ottla_storage::{storage, tiered};
 

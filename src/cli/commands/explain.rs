@@ -54,6 +54,9 @@ enum Subject {
         /// The client's IP address [default: one that no ACL names]
         #[arg(long, value_name = "ADDRESS")]
         host: Option<String>,
+        /// A group that the principal's OAuth token claims; may be repeated. The cluster knows the groups of its own lists
+        #[arg(long, value_name = "GROUP")]
+        member_of: Vec<String>,
     },
 }
 
@@ -87,8 +90,9 @@ async fn explain(context: &Context<'_>, subject: &Subject) -> Result<Explanation
             with_controller_check(&client, format!("Topic {topic}"), Box::pin(explain_topic(&client, topic)))
                 .await
         }
-        Subject::Access { principal, operation, resource, host } => {
-            let question = AccessQuestion::parse(principal, operation, resource, host.as_deref())?;
+        Subject::Access { principal, operation, resource, host, member_of } => {
+            let question = AccessQuestion::parse(principal, operation, resource, host.as_deref())?
+                .with_claimed_groups(member_of.iter().map(String::as_str))?;
             explain_access(&context.connect().await?, &question).await
         }
     }

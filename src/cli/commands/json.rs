@@ -443,6 +443,13 @@ pub(crate) struct CredentialChange<'a> {
     pub(crate) mechanism: Option<&'a str>,
 }
 
+/// `users groups`, `join` and `leave`.
+#[derive(Serialize)]
+pub(crate) struct Membership<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) group: &'a str,
+}
+
 #[derive(Serialize)]
 pub(crate) struct Move<'a> {
     pub(crate) topic: &'a str,

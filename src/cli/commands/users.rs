@@ -9,7 +9,8 @@ use super::report::cell;
 use super::{CommonArgs, Context, json, password};
 use crate::admin::items::item_error;
 use crate::admin::users::{self, DEFAULT_ITERATIONS, ScramMechanism};
-use crate::admin::{AdminError, KafkaError};
+use crate::admin::{AdminError, KafkaError, user_groups};
+use crate::security::principal::USER_PREFIX;
 use crate::telemetry::text::json_value;
 use crate::types::ErrorCode;
 
@@ -42,7 +43,7 @@ enum Action {
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Delete the SCRAM credentials of users. Their ACLs and quotas remain
+    /// Delete the SCRAM credentials of users. Their ACLs, groups and quotas remain
     Delete {
         /// The users
         #[arg(required = true)]
@@ -53,6 +54,24 @@ enum Action {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// List the users in groups. The groups that OAuth tokens claim are not listed
+    Groups {
+        /// The users [default: all]
+        users: Vec<String>,
+    },
+    /// Add a user to groups, whose ACLs (Group:NAME) then apply to it
+    Join(MembershipArgs),
+    /// Remove a user from groups
+    Leave(MembershipArgs),
+}
+
+#[derive(clap::Args)]
+struct MembershipArgs {
+    /// The user, as its principal names it
+    user: String,
+    /// The groups
+    #[arg(required = true)]
+    groups: Vec<String>,
 }
 
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<(), AdminError> {
@@ -136,6 +155,31 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &UsersArgs) -> Result<()
                 ["delete", "Deleted"],
                 &credential_name,
             );
+        }
+        Action::Groups { users } => {
+            let groups = user_groups::list(client).await?;
+            let is_wanted = |user: &str| {
+                users.is_empty() || users.iter().any(|it| it.strip_prefix(USER_PREFIX).unwrap_or(it) == user)
+            };
+            for (user, group) in user_groups::memberships(&groups).filter(|it| is_wanted(it.0)) {
+                items.push(cx.out.item(json::Membership { user, group }, &Ok(())));
+            }
+            cx.out.listing("memberships", &items, &["group", "user"]);
+        }
+        Action::Join(MembershipArgs { user, groups }) | Action::Leave(MembershipArgs { user, groups }) => {
+            let joins = matches!(args.action, Action::Join(_));
+            for change in groups.iter().map(|group| user_groups::change(user, group, joins)) {
+                let result = user_groups::alter_one(client, &change).await.map_err(item_error);
+                items.push(
+                    cx.out.item(json::Membership { user: &change.user, group: &change.group }, &result),
+                );
+            }
+            let (verbs, preposition) =
+                if joins { (["add", "Added"], "to") } else { (["remove", "Removed"], "from") };
+            let name = |item: &Value| {
+                format!("user {} {preposition} Group:{}", cell(&item["user"]), cell(&item["group"]))
+            };
+            cx.out.changes("memberships", &items, false, verbs, &name);
         }
     }
     Ok(())

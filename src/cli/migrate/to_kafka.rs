@@ -132,6 +132,7 @@ pub(super) fn check_metadata(
     check_deleted_topics(stored, report);
     check_mirroring(stored, report);
     check_racks(stored, report);
+    check_user_groups(stored, report);
     check_balancing(stored, report);
     if stored.is_changing_voters {
         let next_step =
@@ -193,6 +194,17 @@ fn check_racks(stored: &StoredMetadata, report: &mut Report) {
     } else if stored.has_spanned_racks {
         let message = "The metadata log has records of min.insync.racks, and Kafka cannot replay them.";
         report.block("MIN_INSYNC_RACKS", message, WRITE_SNAPSHOT);
+    }
+}
+
+fn check_user_groups(stored: &StoredMetadata, report: &mut Report) {
+    if stored.image.uses_user_groups() {
+        let next_step = "Replace the ACLs for groups with ACLs for users, empty the lists with ottla users leave, and expire the \
+                         delegation tokens of OAuth users.";
+        report.block("USER_GROUPS", "Kafka does not start while groups of users are in use.", next_step);
+    } else if stored.has_used_user_groups {
+        let message = "The metadata log has records of groups of users, and Kafka cannot replay them.";
+        report.block("USER_GROUPS", message, WRITE_SNAPSHOT);
     }
 }
 

@@ -31,20 +31,24 @@ pub fn acl(acl: &Acl) -> Vec<String> {
             "The * in {name} is not a wildcard. For a prefix, omit it and use a prefixed pattern"
         ));
     }
-    if (kind == "TOPIC" && name.contains(',')) || principal.contains(",User:") || host.contains(',') {
+    if (kind == "TOPIC" && name.contains(','))
+        || principal.contains(",User:")
+        || principal.contains(",Group:")
+        || host.contains(',')
+    {
         found.push(
             "A comma does not separate topics, principals or hosts. Name each one separately".to_owned(),
         );
     } else if HostRange::parse(host).is_none() {
         found.push(format!("The host {host} matches no client. Use an IP address, a CIDR range or *"));
     }
-    if let Some((class, user)) = principal.split_once(':')
-        && class.trim().eq_ignore_ascii_case("User")
+    if let Some((class, name)) = principal.split_once(':')
+        && let Some(known) = ["User", "Group"].into_iter().find(|it| class.trim().eq_ignore_ascii_case(it))
     {
-        if class != "User" || user.trim() != user {
-            found.push(format!("{principal} does not match User:{}", user.trim()));
-        } else if has_literal_star(user, "LITERAL") {
-            found.push(format!("The * in {principal} is not a wildcard. Only User:* matches several users"));
+        if class != known || name.trim() != name {
+            found.push(format!("{principal} does not match {known}:{}", name.trim()));
+        } else if name.contains('*') && principal != "User:*" {
+            found.push(format!("The * in {principal} is not a wildcard. Only User:* matches every user"));
         }
     }
     if !supported_operations(kind).contains(operation) {
@@ -67,6 +71,9 @@ pub fn quota_entity(entity: &QuotaEntity) -> Option<String> {
         name if kind == "user" && name.starts_with("User:") => {
             Some(format!("The quota of {name} matches no client. Name the user without User:"))
         }
+        name if kind == "user" && name.starts_with("Group:") => {
+            Some(format!("The quota of {name} matches no client. A quota applies to a user, not to a group"))
+        }
         _ => None,
     })
 }
@@ -82,6 +89,9 @@ mod tests {
             ("User:*", "TOPIC", "*", "*", None),
             ("User:CN=a,O=b", "GROUP", "a,b", "10.0.0.0/8", None),
             ("user:a", "TOPIC", "a", "*", Some("does not match User:a")),
+            ("Group:a", "TOPIC", "a", "*", None),
+            ("group:a", "TOPIC", "a", "*", Some("does not match Group:a")),
+            ("Group:*", "TOPIC", "a", "*", Some("not a wildcard")),
             ("User: a", "TOPIC", "a", "*", Some("does not match User:a")),
             ("User:a-*", "TOPIC", "a", "*", Some("not a wildcard")),
             ("User:a", "GROUP", "a-*", "*", Some("not a wildcard")),

@@ -50,6 +50,7 @@ pub mod text;
 pub mod throttles;
 pub mod topics;
 pub mod transactions;
+pub mod user_groups;
 pub mod users;
 pub mod voters;
 

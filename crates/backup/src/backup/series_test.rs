@@ -175,6 +175,7 @@ impl Series {
             topics,
             groups: BTreeMap::new(),
             acls: None,
+            user_groups: BTreeMap::new(),
             quotas: None,
             added_bytes: 0,
             gaps: Vec::new(),

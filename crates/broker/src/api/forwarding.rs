@@ -23,6 +23,7 @@ use crate::schema::messages::balance::AlterBalanceRequest;
 use crate::schema::messages::mirror::AlterMirrorRequest;
 use crate::schema::messages::restore::AlterRestoreRequest;
 use crate::schema::messages::restore_topic::RestoreTopicRequest;
+use crate::schema::messages::user_groups::AlterUserGroupsRequest;
 use crate::types::ErrorCode;
 use crate::wire::guard;
 use crate::wire::header::{decode_response, encode_request};
@@ -116,6 +117,7 @@ static ROUTES: &[Route] = &[
     route_of::<AlterMirrorRequest>(),
     route_of::<AlterBalanceRequest>(),
     route_of::<AlterRestoreRequest>(),
+    route_of::<AlterUserGroupsRequest>(),
 ];
 
 /// The broker handles some resources of these APIs itself, and their handlers pass the rest to [`forward_part`].
@@ -219,12 +221,8 @@ async fn exchange(
     let mut data = BytesMut::with_capacity(message.len() + cx.client_id.len() + 16);
     encode_request(&mut data, api, cx.version, cx.correlation_id, Some(&cx.client_id));
     data.put_slice(message);
-    let request = ClientRequest {
-        data: data.freeze(),
-        principal: cx.principal().text(),
-        is_token_authenticated: cx.principal().is_token_authenticated,
-        address: cx.connection.peer.ip(),
-    };
+    let request =
+        ClientRequest { data: data.freeze(), principal: cx.principal(), address: cx.connection.peer.ip() };
     let (controller, deadline) = (&cx.broker.controller, started + policy.timeout);
     let relayed = controller.relay(request, policy.is_idempotent, deadline).await;
     let response = relayed.map_err(|error| client_error(cx, error))?;

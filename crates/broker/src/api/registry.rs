@@ -211,6 +211,7 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::restore_backup::AlterRestore>(),
     entry::<operations::restore_backup::RestoreLogs>(),
     entry::<super::cluster::report_racks::ReportRacks>(),
+    entry::<super::access::AlterUserGroups>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.
@@ -391,6 +392,7 @@ mod tests {
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY
                 | operations::balance::AlterBalance::KEY
+                | crate::api::access::AlterUserGroups::KEY
                 | operations::restore_backup::AlterRestore::KEY
                 | operations::alter_mirror::AlterMirror::KEY => On::Both,
                 _ => On::Broker,

@@ -48,6 +48,8 @@ enum Phase {
     Authenticated {
         expires_at: Option<Instant>,
     },
+    /// A re-authentication has brought other groups. A connection's principal never changes, so the client must reconnect.
+    Outdated,
     /// A step of the exchange is running, or the authentication has failed.
     Closed,
 }
@@ -106,6 +108,11 @@ impl Session {
                 } else {
                     Err("the SASL session has expired and the client did not re-authenticate".to_owned())
                 };
+            }
+            Phase::Outdated => {
+                return Err(
+                    "the client's new token has other groups, which apply once it has reconnected".to_owned()
+                );
             }
             Phase::Handshaking => api_key == ApiVersions::KEY || api_key == SaslHandshake::KEY,
             // As in Kafka, these two get ILLEGAL_SASL_STATE before the connection is closed.
@@ -196,7 +203,9 @@ impl Session {
             }
         };
         let first = connection.authenticated.get_or_init(|| principal.clone());
-        if *first != principal {
+        if first.text() != principal.text()
+            || first.is_token_authenticated != principal.is_token_authenticated
+        {
             let (from, to) = (one_line(first.text()), one_line(principal.text()));
             return Err(failure(format!(
                 "Cannot change principals during re-authentication from {from}: {to}"
@@ -208,7 +217,7 @@ impl Session {
             self.server.max_reauth_ms(&state.mechanism).into_iter().chain(credential_lifetime_ms).min();
         let expires_at =
             lifetime_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms.unsigned_abs())));
-        state.phase = Phase::Authenticated { expires_at };
+        state.phase = if *first == principal { Phase::Authenticated { expires_at } } else { Phase::Outdated };
         record_authentication(connection, &state.mechanism, Ok(&principal));
         let response = exchange.confirms_success().then_some(response);
         Ok(Progress { response, session_lifetime_ms: lifetime_ms.unwrap_or(0) })

@@ -127,6 +127,7 @@ fn log_configs(delta: &MetadataDelta, image: &MetadataImage) {
             deleted_topics::RESOURCE_TYPE,
             mirrors::RESOURCE_TYPE,
             racks::RESOURCE_TYPE,
+            crate::metadata::user_groups::RESOURCE_TYPE,
         ]
         .contains(&kind),
     };

@@ -30,7 +30,7 @@ use crate::types::{BrokerEpoch, ErrorCode, LeaderEpoch, Ms, NodeId, Rng, millis}
 pub use self::handle::{ControllerError, ControllerHandle};
 use self::periodic::Round;
 use super::command::{ApiError, Command, Reply};
-use super::decide::access::AccessFacts;
+use super::decide::access::{AccessFacts, user_groups};
 use super::decide::{self, BYTES_PER_COMMAND_MAX, Facts, Rules, elr};
 use super::events::{self, ControllerStats};
 use super::gone;
@@ -620,13 +620,16 @@ impl Controller {
             tracing::error!("Failed to generate a random id: {e}");
             return Err(ApiError::from(ErrorCode::UnknownServerError).into());
         }
+        let groups_unsupported = user_groups::unsupported(&facts(active, &self.config.rules, self.monotonic_ms()));
         let records = command.decide(&mut AccessFacts {
             image: &active.image,
             layers: &self.config.rules.layers,
             now_ms: self.env.clock.now(),
             rng: &mut self.rng,
             entropy,
+            groups_unsupported,
         })?;
+        let records = user_groups::with_level(&active.image, records);
         active.stage(records, pending, &self.stats)?;
         Ok(Reply::Done)
     }

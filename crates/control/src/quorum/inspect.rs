@@ -33,6 +33,8 @@ pub struct StoredMetadata {
     pub has_mirrored: bool,
     /// The same for `min.insync.racks`.
     pub has_spanned_racks: bool,
+    /// The same for groups of users.
+    pub has_used_user_groups: bool,
     pub has_torn_tail: bool,
     pub has_quorum_state: bool,
 }
@@ -63,10 +65,12 @@ impl StoredMetadata {
         let mut has_kept_deleted_topics = applier.image().has_deleted_topics();
         let mut has_mirrored = applier.image().has_mirroring_state();
         let mut has_spanned_racks = applier.image().spans_racks();
+        let mut has_used_user_groups = applier.image().uses_user_groups();
         let found = scan(disk, &dir, newest, |payload, epoch| {
             has_kept_deleted_topics |= sets_level(payload, deleted_topics::FEATURE);
             has_mirrored |= sets_level(payload, mirrors::FEATURE);
             has_spanned_racks |= sets_level(payload, racks::FEATURE);
+            has_used_user_groups |= sets_level(payload, crate::metadata::user_groups::FEATURE);
             applier.apply(payload, epoch).map(drop)
         })?;
         let voters = applier.voters();
@@ -81,6 +85,7 @@ impl StoredMetadata {
             has_kept_deleted_topics,
             has_mirrored,
             has_spanned_racks,
+            has_used_user_groups,
             has_torn_tail: found.has_torn_tail,
             has_quorum_state: disk.exists(&dir.join(quorum_state::FILE_NAME)),
         }))

@@ -133,6 +133,11 @@ impl Configs {
         file.with_dynamic(self.props(&ConfigResource::cluster()), self.props(&ConfigResource::broker(node)))
     }
 
+    /// True if both are clones of one value. Values that are only equal may give false.
+    pub(crate) fn is_clone_of(&self, other: &Configs) -> bool {
+        self.by_resource.ptr_eq(&other.by_resource)
+    }
+
     /// Resources with something set, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<ConfigMap>)> {
         self.by_resource.iter()

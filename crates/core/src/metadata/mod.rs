@@ -30,6 +30,7 @@ pub mod test_image;
 mod tiered_topics;
 pub mod tokens;
 pub mod topics;
+pub mod user_groups;
 pub mod versions;
 
 pub use apply::ApplyError;

@@ -5,7 +5,7 @@
 use super::brokers::FeatureRange;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
-use super::{balance, deleted_topics, mirrors, racks};
+use super::{balance, deleted_topics, mirrors, racks, user_groups};
 
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -20,7 +20,7 @@ pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.ver
 pub const BACKUP_RESTORE: &str = "ottla.restore.version";
 
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 7] = [
+pub const PRIVATE_FEATURES: [&str; 8] = [
     balance::FEATURE,
     mirrors::FEATURE,
     racks::FEATURE,
@@ -28,6 +28,7 @@ pub const PRIVATE_FEATURES: [&str; 7] = [
     BACKUP_RESTORE,
     SCHEMA_VALIDATION,
     deleted_topics::FEATURE,
+    user_groups::FEATURE,
 ];
 
 /// A feature and its levels.

@@ -20,6 +20,8 @@ use crate::env::{Env, Tasks};
 const PATH_KEY: &str = "audit.log.path";
 /// Bytes of foreign text that an event holds per field.
 const TEXT_BYTES_MAX: usize = 1024;
+/// The claimed groups that an event lists.
+const GROUPS_MAX: usize = 50;
 /// WriteTxnMarkers and DescribeCluster check ALTER on the cluster, and nodes and tools send them all the time.
 const ROUTINE_APIS: [i16; 2] = [27, 60];
 
@@ -72,6 +74,13 @@ impl AuditLog {
             host: JavaAddress(event.address).to_string(),
             mechanism: shortened(event.mechanism),
             principal: event.outcome.ok().map(|principal| shortened(principal.text())),
+            groups: event
+                .outcome
+                .iter()
+                .flat_map(|it| it.claimed_groups())
+                .take(GROUPS_MAX)
+                .map(|it| shortened(it))
+                .collect(),
             reason: event.outcome.err().map(shortened),
         });
     }
@@ -113,6 +122,7 @@ impl AuditLog {
             resource_type: decision.kind.name(),
             resource_name: decision.name.map(shortened),
             rule: decision.rule.to_string(),
+            group: decision.rule.group().map(shortened),
         });
     }
 

@@ -1,6 +1,6 @@
-//! Kafka's StandardAuthorizer.
+//! Kafka's StandardAuthorizer, with groups of users.
 //!
-//! A decision takes no lock: it reads the current index, which [`Authorizer::update`] replaces when ACLs change.
+//! A decision takes no lock: it reads the current [`Rules`], which [`Authorizer::update`] replaces when ACLs or groups change.
 
 mod explain;
 mod logger;
@@ -15,12 +15,14 @@ use parking_lot::Mutex;
 
 use self::logger::AuthorizerLogger;
 pub use self::logger::StandardAcl;
-use super::acl::{AclIndex, Match, Operation, Resource, ResourceType};
+use super::acl::{AclIndex, Client, Match, Operation, Resource, ResourceType};
 use super::audit::AuditLog;
+use super::principal::is_group;
 use super::{Principal, SecurityConfigError};
 use crate::config::Layers;
-use crate::metadata::MetadataImage;
 use crate::metadata::acls::{Acl, Acls};
+use crate::metadata::user_groups::listed_groups;
+use crate::metadata::{Configs, MetadataImage};
 use crate::types::CollectBTree;
 
 const CLASS_KEY: &str = "authorizer.class.name";
@@ -60,6 +62,8 @@ pub enum Purpose {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Rule<'a> {
     SuperUser,
+    /// `super.users` names this group of the principal.
+    SuperGroup(&'a str),
     /// The node has not caught up with the metadata log, so a DENY may be missing.
     NotLoaded,
     DefaultAllow,
@@ -68,9 +72,18 @@ pub(super) enum Rule<'a> {
     DenyAcl(&'a Acl),
 }
 
-impl Rule<'_> {
+impl<'a> Rule<'a> {
     pub(super) fn allows(self) -> bool {
-        matches!(self, Rule::SuperUser | Rule::DefaultAllow | Rule::AllowAcl(_))
+        matches!(self, Rule::SuperUser | Rule::SuperGroup(_) | Rule::DefaultAllow | Rule::AllowAcl(_))
+    }
+
+    /// The group that has decided, as `Group:name`.
+    pub(super) fn group(self) -> Option<&'a str> {
+        match self {
+            Rule::SuperGroup(group) => Some(group),
+            Rule::AllowAcl(acl) | Rule::DenyAcl(acl) => Some(&*acl.principal).filter(|it| is_group(it)),
+            _ => None,
+        }
     }
 }
 
@@ -96,11 +109,40 @@ impl Decision<'_> {
     }
 }
 
+/// The ACLs and the lists of one metadata image. A mix of two images could grant what neither does.
+#[derive(Clone, Default)]
+struct Rules {
+    index: AclIndex,
+    /// They include the lists of users in groups.
+    configs: Configs,
+}
+
+impl Rules {
+    /// The claimed and the listed groups of `principal`. A group that is both occurs twice.
+    fn groups_of<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = &'a Arc<str>> + Clone {
+        principal.claimed_groups().iter().chain(listed_groups(&self.configs, principal.text()))
+    }
+
+    /// It has no groups while no ACL names one, which saves their lookup.
+    fn client<'a>(
+        &'a self,
+        context: AuthorizationContext<'a>,
+    ) -> Client<'a, impl Iterator<Item = &'a Arc<str>> + Clone> {
+        let groups = self.index.has_group_acls().then(|| self.groups_of(context.principal));
+        Client {
+            principal: context.principal.text(),
+            groups: groups.into_iter().flatten(),
+            address: context.address,
+        }
+    }
+}
+
 pub struct Authorizer {
     super_users: BTreeSet<String>,
+    has_super_groups: bool,
     allows_without_acls: bool,
     is_loaded: AtomicBool,
-    index: ArcSwap<AclIndex>,
+    rules: ArcSwap<Rules>,
     /// The ACLs that are in the index.
     indexed: Mutex<Acls>,
     logger: AuthorizerLogger,
@@ -125,8 +167,9 @@ impl Authorizer {
         }
         let super_users = value(SUPER_USERS_KEY).split(';').map(str::trim).filter(|user| !user.is_empty());
         if let Some(user) = super_users.clone().find(|user| !user.contains(':')) {
-            let why =
-                format!("expected principals of the form User:name, separated by semicolons, but got {user}");
+            let why = format!(
+                "expected principals of the form User:name or Group:name, separated by semicolons, but got {user}"
+            );
             return Err(SecurityConfigError::new(SUPER_USERS_KEY, why));
         }
         let allows_without_acls = match value(ALLOW_EVERYONE_KEY).to_ascii_lowercase().as_str() {
@@ -143,23 +186,29 @@ impl Authorizer {
 
     fn new(super_users: BTreeSet<String>, allows_without_acls: bool, audit: AuditLog) -> Authorizer {
         Authorizer {
+            has_super_groups: super_users.iter().any(|it| is_group(it)),
             super_users,
             allows_without_acls,
             is_loaded: AtomicBool::new(false),
-            index: ArcSwap::default(),
+            rules: ArcSwap::default(),
             indexed: Mutex::default(),
             logger: AuthorizerLogger::new(audit.tasks().cloned()),
             audit,
         }
     }
 
-    /// Takes the ACLs of `image`. It is called for every metadata change.
+    /// Takes the ACLs and the groups of `image`. It is called for every metadata change.
     pub fn update(&self, image: &MetadataImage) {
         let mut indexed = self.indexed.lock();
         let acls = image.acls();
         // Images share their ACLs until these change, so the comparison is that of two pointers as a rule.
-        if *indexed != *acls {
-            let mut index = AclIndex::clone(&self.index.load());
+        let (has_new_acls, rules) = (*indexed != *acls, self.rules.load());
+        if !has_new_acls && rules.configs.is_clone_of(image.configs()) {
+            *indexed = acls.clone();
+            return;
+        }
+        let mut index = rules.index.clone();
+        if has_new_acls {
             let (mut old, mut new) = (indexed.iter().peekable(), acls.iter().peekable());
             loop {
                 match (old.peek(), new.peek()) {
@@ -172,8 +221,8 @@ impl Authorizer {
                     _ => new.next().into_iter().for_each(|(id, acl)| index.insert(*id, acl)),
                 }
             }
-            self.index.store(Arc::new(index));
         }
+        self.rules.store(Arc::new(Rules { index, configs: image.configs().clone() }));
         *indexed = acls.clone();
     }
 
@@ -194,7 +243,7 @@ impl Authorizer {
             |rule: Rule<'_>| self.record(&Decision { context, operation, kind, name, rule, purpose });
         match self.rule_without_acls(context) {
             Some(rule) => record(rule),
-            None => record(self.rule(&self.index.load(), context, operation, resource)),
+            None => record(self.rule(&self.rules.load(), context, operation, resource)),
         }
     }
 
@@ -206,12 +255,13 @@ impl Authorizer {
         kind: ResourceType,
     ) -> bool {
         let fixed = self.rule_without_acls(context);
-        let index = self.index.load();
+        let rules = self.rules.load();
         let rule = fixed.unwrap_or_else(|| {
             // Only ACLs on `*` match the empty name, so this finds the rule for resources that have no ACLs of their own.
-            match self.rule(&index, context, operation, Resource::of(kind, "")) {
-                Rule::DefaultDeny => index
-                    .find_any(context.principal.text(), context.address, operation, kind)
+            match self.rule(&rules, context, operation, Resource::of(kind, "")) {
+                Rule::DefaultDeny => rules
+                    .index
+                    .find_any(rules.client(context), operation, kind)
                     .map_or(Rule::DefaultDeny, Rule::AllowAcl),
                 rule => rule,
             }
@@ -219,22 +269,40 @@ impl Authorizer {
         self.record(&Decision { context, operation, kind, name: None, rule, purpose: Purpose::Enforce })
     }
 
-    /// The caller loads the index after this call. An index that was loaded earlier could lack ACLs.
-    fn rule_without_acls(&self, context: AuthorizationContext<'_>) -> Option<Rule<'static>> {
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        self.super_users.contains(&**principal.text())
+            || self.super_group(self.rules.load().groups_of(principal)).is_some()
+    }
+
+    fn super_group<'g>(&self, mut groups: impl Iterator<Item = &'g Arc<str>>) -> Option<&str> {
+        groups.find_map(|group| self.super_users.get(&**group)).map(String::as_str)
+    }
+
+    /// The caller loads the rules after this call. Rules that were loaded earlier could lack ACLs.
+    fn rule_without_acls(&self, context: AuthorizationContext<'_>) -> Option<Rule<'_>> {
         if self.super_users.contains(&**context.principal.text()) {
             return Some(Rule::SuperUser);
         }
-        (!self.is_loaded.load(Ordering::Acquire)).then_some(Rule::NotLoaded)
+        // The lists may be outdated until then.
+        (!self.is_loaded.load(Ordering::Acquire)).then(|| {
+            self.super_group(context.principal.claimed_groups().iter())
+                .map_or(Rule::NotLoaded, Rule::SuperGroup)
+        })
     }
 
     fn rule<'a>(
-        &self,
-        index: &'a AclIndex,
+        &'a self,
+        rules: &'a Rules,
         context: AuthorizationContext<'_>,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Rule<'a> {
-        match index.find(context.principal.text(), context.address, operation, resource) {
+        if self.has_super_groups
+            && let Some(group) = self.super_group(rules.groups_of(context.principal))
+        {
+            return Rule::SuperGroup(group);
+        }
+        match rules.index.find(rules.client(context), operation, resource) {
             Match::Denied(acl) => Rule::DenyAcl(acl),
             Match::Allowed(acl) => Rule::AllowAcl(acl),
             Match::NoAcls if self.allows_without_acls => Rule::DefaultAllow,

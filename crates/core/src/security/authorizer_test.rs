@@ -5,6 +5,7 @@ use uuid::Uuid;
 use super::*;
 use crate::config::Props;
 use crate::metadata::MetadataDelta;
+use crate::metadata::user_groups::{membership_record, user_resource};
 use crate::schema::messages::explain_access::{Basis, Relation};
 use crate::schema::metadata::{AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord};
 use crate::security::acl::Operation::{
@@ -205,8 +206,7 @@ fn check_explanation(
     resource: Resource<'_>,
     is_allowed: bool,
 ) {
-    let query =
-        AccessQuery { principal: context.principal.text(), address: context.address, operation, resource };
+    let query = AccessQuery { principal: context.principal, address: context.address, operation, resource };
     let explained = authorizer.explain(&query).unwrap();
     let basis = Basis::from_code(explained.basis).unwrap();
     assert_eq!(basis.allows(), is_allowed, "{query:?}");
@@ -219,7 +219,8 @@ fn check_explanation(
     };
     assert_eq!(permissions(Relation::Decides).next(), expected, "{query:?}");
     let acls = authorizer.indexed.lock();
-    let matching = acls.iter().filter(|(_, acl)| query.relation(acl) == Some(Relation::AlsoMatches));
+    let matching =
+        acls.iter().filter(|(_, acl)| query.relation(acl, &BTreeSet::new()) == Some(Relation::AlsoMatches));
     assert_eq!(matching.map(|(_, acl)| acl.permission_type).min(), expected, "{query:?}");
 }
 
@@ -292,4 +293,59 @@ fn decisions_equal_those_of_a_list_after_random_changes() {
         }
     }
     assert!(outcomes.iter().all(|count| *count > 1000), "{outcomes:?}");
+}
+
+fn list(image: &mut MetadataImage, user: &str, group: &str, is_member: bool) {
+    apply(image, &membership_record(&user_resource(user), group, is_member));
+}
+
+#[test]
+fn a_denial_for_the_user_or_any_of_its_claimed_or_listed_groups_wins() {
+    let mut image = image_of(&[
+        acl(Allow, "Group:dev", "*", Write, "dev.~"),
+        acl(Deny, "Group:guests", "*", All, "dev.secret"),
+        acl(Deny, "User:carol", "*", Write, "dev.~"),
+        acl(Allow, "User:dave", "*", Write, "dev.secret"),
+    ]);
+    list(&mut image, "bob", "Group:dev", true);
+    list(&mut image, "dave", "Group:guests", true);
+    let authorizer = loaded(&[], &[]);
+    authorizer.update(&image);
+    let may_write = |user: &str, claimed: &[&str]| {
+        let principal = Principal::user(user).with_claimed_groups(claimed.iter().copied()).unwrap();
+        let context = context(&principal, "::1");
+        let may = |topic| authorizer.authorize(context, Write, Resource::Topic(topic), Purpose::Enforce);
+        (may("dev.a"), may("dev.secret"), authorizer.authorize_any(context, Write, ResourceType::Topic))
+    };
+    assert_eq!(may_write("alice", &["dev"]), (true, true, true));
+    assert_eq!(may_write("alice", &["Dev", "dev,guests"]), (false, false, false));
+    assert_eq!(may_write("dev", &[]), (false, false, false));
+    assert_eq!(may_write("bob", &[]), (true, true, true));
+    assert_eq!(may_write("bob", &["guests"]), (true, false, true));
+    assert_eq!(may_write("carol", &["dev"]), (false, false, false));
+    assert_eq!(may_write("dave", &[]), (false, false, false));
+    list(&mut image, "bob", "Group:dev", false);
+    authorizer.update(&image);
+    assert_eq!(may_write("bob", &[]), (false, false, false));
+}
+
+#[test]
+fn a_list_makes_a_super_user_only_once_it_is_loaded_and_the_explanation_names_the_group() {
+    let authorizer = configured(&[(SUPER_USERS_KEY, "Group:ops")]).unwrap().unwrap();
+    let mut image = image_of(&[acl(Deny, "User:*", "*", All, "*")]);
+    list(&mut image, "bob", "Group:ops", true);
+    authorizer.update(&image);
+    let claimed = Principal::user("alice").with_claimed_groups(["ops"]).unwrap();
+    assert!(authorizer.authorize(context(&claimed, "::1"), Read, Resource::Cluster, Purpose::Enforce));
+    assert!(!may(&authorizer, "bob", Read, "t"));
+    authorizer.set_loaded();
+    assert!(may(&authorizer, "bob", Read, "t") && !may(&authorizer, "ops", Read, "t"));
+    let (principal, address) = (&Principal::user("bob"), "::1".parse().unwrap());
+    let explained = authorizer.explain(&AccessQuery {
+        principal,
+        address,
+        operation: Read,
+        resource: Resource::Topic("t"),
+    });
+    assert_eq!(explained.unwrap().super_group, "Group:ops");
 }

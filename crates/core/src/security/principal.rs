@@ -3,12 +3,27 @@
 use std::fmt;
 use std::sync::Arc;
 
+pub const USER_PREFIX: &str = "User:";
 /// The type of the principals that name a group of users.
 pub const GROUP_PREFIX: &str = "Group:";
 /// The most groups that one token may claim. Microsoft Entra ID puts at most 200 into a token.
 pub const CLAIMED_GROUPS_MAX: usize = 1000;
 /// The longest name of a group. A distinguished name from LDAP fits.
 pub const GROUP_NAME_BYTES_MAX: usize = 1024;
+
+pub fn is_group(principal: &str) -> bool {
+    principal.starts_with(GROUP_PREFIX)
+}
+
+/// True if an ACL for this principal can apply to several users.
+pub fn is_collective(principal: &str) -> bool {
+    principal == "User:*" || is_group(principal)
+}
+
+/// True if ACLs for these two principals can apply to one client. A token can put any user into any group.
+pub fn may_overlap(one: &str, other: &str) -> bool {
+    one == other || is_collective(one) || is_collective(other)
+}
 
 /// An authenticated identity, such as `User:alice`. Its name is foreign text: escape it in logs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +68,11 @@ impl Principal {
     /// The groups from the client's token, in the form `Group:name`. The authorizer adds those of the metadata.
     pub fn claimed_groups(&self) -> &[Arc<str>] {
         self.claimed_groups.as_deref().unwrap_or_default()
+    }
+
+    /// The claimed groups as [`Principal::with_claimed_groups`] takes them.
+    pub fn claimed_group_names(&self) -> impl Iterator<Item = &str> {
+        self.claimed_groups().iter().map(|it| &it[GROUP_PREFIX.len()..])
     }
 
     /// The `Type:name` form, which ACLs and `super.users` use.

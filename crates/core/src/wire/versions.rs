@@ -104,6 +104,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_070, "AlterRestore"),
     private(10_071, "RestoreLogs"),
     private(10_080, "ReportRacks"),
+    private(10_090, "AlterUserGroups"),
 ];
 
 macro_rules! apis {

@@ -10,7 +10,7 @@ mod requests;
 mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,11 +18,14 @@ use tokio::time::{sleep, timeout};
 
 use self::requests::{Targets, VARIANTS, Variant, request};
 use super::Node;
-use super::data_acls::{SECURED, allow};
+use super::data_acls::{SECURED, add_acl, allow};
 use super::test_node::{make_topic, on_a_node_with};
+use crate::admin::user_groups;
 use crate::api::registry::{self, APIS, PRIVATE};
 use crate::api::{Answer, ConnectionInfo, ListenerInfo, On, Part};
-use crate::security::acl::{Operation, Resource};
+use crate::schema::messages::user_groups::AlterUserGroupsRequest;
+use crate::security::Principal;
+use crate::security::acl::{Operation, Permission, Resource};
 use crate::sim::client::Client;
 use crate::types::{ErrorCode, Offset};
 
@@ -97,8 +100,9 @@ fn listener(is_controller: bool, user: &str) -> ListenerInfo {
     }
 }
 
-/// Sends a request on a new connection. Records that would be sent from a file appear as a protected name.
+/// Sends a request on a new connection. With `user+group`, the user's token claims that group. Records that would be sent from a file appear as a protected name.
 async fn send(node: &Node, user: &str, is_controller: bool, frame: Bytes) -> Result<Vec<u8>, String> {
+    let (user, claimed) = user.split_once('+').map_or((user, None), |(user, group)| (user, Some(group)));
     let (listener, security) =
         (Arc::new(listener(is_controller, user)), Arc::clone(&node.reception.security));
     let connection = Arc::new(ConnectionInfo::secured(
@@ -107,6 +111,9 @@ async fn send(node: &Node, user: &str, is_controller: bool, frame: Bytes) -> Res
         security,
         Arc::clone(&node.services),
     ));
+    if claimed.is_some() {
+        connection.authenticated.set(Principal::user(user).with_claimed_groups(claimed).unwrap()).unwrap();
+    }
     let response = match registry::begin(&node.broker, &connection, frame) {
         Answer::Ready(response) => response,
         Answer::Later { answer, .. } => {
@@ -175,16 +182,46 @@ async fn create_resources(node: &Node, admin: &mut Client) -> Targets {
 /// CVE-2023-50976 (Redpanda): four transaction APIs had no authorization.
 #[test]
 fn a_principal_without_acls_changes_and_learns_nothing() {
-    on_a_node_with(SECURED, |machine, mut admin| async move {
+    changes_and_learns_nothing("mallory", false);
+}
+
+#[test]
+fn a_denial_for_a_listed_group_overrides_every_grant() {
+    changes_and_learns_nothing("listed", true);
+}
+
+#[test]
+fn a_denial_for_a_claimed_group_overrides_every_grant() {
+    changes_and_learns_nothing("mallory+team", true);
+}
+
+/// Lists the user `listed` in the group `team`.
+async fn list_in_team(admin: &mut Client) {
+    let changes = vec![user_groups::change("listed", "team", true)];
+    let response = admin.call(0, &AlterUserGroupsRequest { changes, validate_only: false }).await.unwrap();
+    assert_eq!((response.error_code, response.changed), (0, 1));
+}
+
+fn changes_and_learns_nothing(user: &'static str, is_denied_by_group: bool) {
+    on_a_node_with(SECURED, move |machine, mut admin| async move {
         let node = machine.node().expect("the node runs");
         let existing = create_resources(node, &mut admin).await;
+        if is_denied_by_group {
+            use Resource::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+            list_in_team(&mut admin).await;
+            for resource in
+                [Cluster, Topic("*"), Group("*"), TransactionalId("*"), DelegationToken("*"), User("*")]
+            {
+                allow(&mut admin, "*", Operation::All, resource).await;
+                add_acl(&mut admin, Permission::Deny, "Group:team", Operation::All, resource).await;
+            }
+        }
         let missing = Targets { topic: "absent-topic", prefix: ABSENT, ..existing.clone() };
         let (mut before, mut findings) = (state(node), Vec::new());
         for call @ Call { is_controller, key, version } in every_call() {
             let mut is_denied = false;
             for variant in VARIANTS {
-                let ask =
-                    |targets| send(node, "mallory", is_controller, request(targets, key, version, variant));
+                let ask = |targets| send(node, user, is_controller, request(targets, key, version, variant));
                 let (of_existing, of_missing) = match (ask(&existing).await, ask(&missing).await) {
                     (Ok(of_existing), Ok(of_missing)) => (of_existing, of_missing),
                     (Err(why), _) | (_, Err(why)) => {
@@ -251,11 +288,36 @@ fn all_rights_on_groups_and_transactions_give_none_on_topics() {
 /// compare with the access rules.
 #[test]
 fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
-    on_a_node_with(SECURED, |machine, mut admin| async move {
+    denied_and_effective("owner", "owner", &[]);
+}
+
+#[test]
+fn the_grants_of_a_listed_or_claimed_group_have_the_effect_of_the_users_own() {
+    for on_cluster in [&[][..], &[Operation::Describe, Operation::Alter, Operation::DescribeConfigs]] {
+        let own = denied_and_effective("owner", "owner", on_cluster);
+        for user in ["listed", "owner+team"] {
+            assert_eq!(denied_and_effective(user, "Group:team", on_cluster), own, "{user}");
+        }
+    }
+}
+
+/// The APIs that deny `user` something, and those that change something, after grants to `grantee`.
+fn denied_and_effective(
+    user: &'static str,
+    grantee: &'static str,
+    on_cluster: &'static [Operation],
+) -> [BTreeSet<i16>; 2] {
+    let result = Arc::new(OnceLock::new());
+    let shared = Arc::clone(&result);
+    on_a_node_with(SECURED, move |machine, mut admin| async move {
         let node = machine.node().expect("the node runs");
         let targets = create_resources(node, &mut admin).await;
+        list_in_team(&mut admin).await;
+        for operation in on_cluster {
+            allow(&mut admin, grantee, *operation, Resource::Cluster).await;
+        }
         for resource in [Resource::Topic("*"), Resource::Group("*"), Resource::TransactionalId("*")] {
-            allow(&mut admin, "owner", Operation::All, resource).await;
+            allow(&mut admin, grantee, Operation::All, resource).await;
         }
         let (mut denied, mut effective) = (BTreeSet::new(), BTreeSet::new());
         // The descending order deletes the topic late.
@@ -264,10 +326,14 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
             .rev()
             .chain(every_call().filter(|call| call.is_controller))
         {
+            // These would remove the node or its ACLs.
+            if !on_cluster.is_empty() && [31, 64, 81, 94].contains(&key) {
+                continue;
+            }
             let before = state(node);
             for variant in VARIANTS {
                 let response =
-                    send(node, "owner", is_controller, request(&targets, key, version, variant)).await;
+                    send(node, user, is_controller, request(&targets, key, version, variant)).await;
                 let error = ErrorCode::ClusterAuthorizationFailed.code().to_be_bytes();
                 if response.is_ok_and(|response| contains(&response[8..], &error)) {
                     denied.insert(key);
@@ -277,15 +343,20 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
                 effective.insert(key);
             }
         }
+        shared.set([denied.clone(), effective.clone()]).unwrap();
+        if !on_cluster.is_empty() {
+            assert!([29, 30, 10_090].iter().all(|key| !denied.contains(key)), "{denied:?}");
+            return;
+        }
         let of_cluster = [
             27, 29, 30, 31, 34, 35, 43, 45, 46, 48, 49, 50, 51, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 73,
             74,
         ];
         let between_nodes =
             PRIVATE.iter().filter(|entry| matches!(entry.on, On::InterBroker | On::Controller));
-        let private = between_nodes
-            .map(|entry| entry.key)
-            .chain([10_023, 10_027, 10_040, 10_041, 10_042, 10_044, 10_045, 10_060, 10_061, 10_070, 10_071]);
+        let private = between_nodes.map(|entry| entry.key).chain([
+            10_023, 10_027, 10_040, 10_041, 10_042, 10_044, 10_045, 10_060, 10_061, 10_070, 10_071, 10_090,
+        ]);
         let of_cluster = of_cluster.into_iter().chain(80..=87).chain([94]).chain(private);
         assert_eq!(of_cluster.filter(|key| !denied.contains(key)).collect::<Vec<_>>(), [0_i16; 0]);
         assert!(
@@ -293,4 +364,5 @@ fn all_rights_on_topics_groups_and_transactions_give_none_on_the_cluster() {
             "{effective:?}"
         );
     });
+    result.get().expect("the sweep has run").clone()
 }

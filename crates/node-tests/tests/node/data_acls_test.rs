@@ -64,7 +64,8 @@ fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).expect("one of Kafka's error codes")
 }
 
-async fn add_acl(
+/// `user` may also be a principal with its type.
+pub(super) async fn add_acl(
     admin: &mut Client,
     permission: Permission,
     user: &str,
@@ -75,7 +76,7 @@ async fn add_acl(
         .with_resource_type(resource.kind() as i8)
         .with_resource_name(text(resource.name()))
         .with_resource_pattern_type(PatternType::Literal as i8)
-        .with_principal(text(&format!("User:{user}")))
+        .with_principal(text(&if user.contains(':') { user.to_owned() } else { format!("User:{user}") }))
         .with_host(text("*"))
         .with_operation(operation as i8)
         .with_permission_type(permission as i8);

@@ -42,7 +42,7 @@ pub(super) struct RestoreArgs {
     /// Set this group's offsets even if it has committed others on the restored topics; may be repeated
     #[arg(long, value_name = "GROUP")]
     reset_group: Vec<String>,
-    /// Also restore all ACLs of the point, including rights that were revoked after the point
+    /// Also restore all ACLs and groups of users of the point, including rights that were revoked after the point
     #[arg(long)]
     acls: bool,
     /// Neither compare nor restore schemas
@@ -62,6 +62,7 @@ struct Restored<'a> {
     groups: &'a [String],
     schemas: &'a SchemaPlan,
     acl_count: usize,
+    membership_count: usize,
     quota_count: usize,
     gaps: &'a [Gap],
     warnings: &'a [String],
@@ -135,6 +136,9 @@ pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), Admi
     cx.out.result(&fields, |out| {
         let (topics, groups) = (counted(report.topics.len(), "topic"), counted(report.groups.len(), "group"));
         out.line(&format!("Restored {topics} with {}, and the offsets of {groups}", size(report.bytes)));
+        if report.memberships > 0 {
+            out.line(&format!("Restored {} of users in groups", counted(report.memberships, "membership")));
+        }
         if report.acls + report.quotas > 0 {
             out.line(&format!(
                 "Restored {} and {}",
@@ -163,6 +167,7 @@ impl Restored<'_> {
             groups: &plan.groups,
             schemas: &plan.schemas,
             acl_count: plan.acls.len(),
+            membership_count: plan.memberships.len(),
             quota_count: plan.quotas.len(),
             gaps: &plan.gaps,
             warnings: &plan.warnings,
@@ -213,6 +218,9 @@ impl Restored<'_> {
                 counted(versions, "version"),
                 counted(configs, "subject config")
             ));
+        }
+        if self.membership_count > 0 {
+            out.line(&format!("Memberships of users in groups to add: {}", self.membership_count));
         }
         if self.acl_count + self.quota_count > 0 {
             out.line(&format!(

@@ -201,7 +201,7 @@ fn pruned(caller: Caller<'_>, existing: &[&str], wanted: &[&str]) -> Option<Vec<
 
 #[test]
 fn the_caller_keeps_its_access() {
-    let me = Caller::Principal("User:me");
+    let me = Caller::Principal("User:me", &[]);
     assert_eq!(pruned(me, &["allow me", "allow a"], &[]).unwrap(), ["delete User:a"]);
     assert!(pruned(me, &["allow *"], &[]).unwrap().is_empty());
     assert_eq!(pruned(me, &["allow *"], &["allow me"]).unwrap(), ["create User:me", "delete User:*"]);
@@ -217,7 +217,7 @@ fn the_caller_keeps_its_access() {
 
 #[test]
 fn a_deny_stays_while_an_allow_that_it_limits_is_kept() {
-    let me = Caller::Principal("User:me");
+    let me = Caller::Principal("User:me", &[]);
     assert!(pruned(me, &["allow *", "deny a"], &[]).unwrap().is_empty());
     assert_eq!(pruned(me, &["allow me", "deny a"], &[]).unwrap(), ["delete User:a"]);
 }

@@ -8,6 +8,7 @@ use crate::admin::configs::{self, ConfigChange, ConfigKind, ConfigOperation};
 use crate::admin::items::only;
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::topics::{self, NewTopic};
+use crate::admin::user_groups::{self, MembershipChange};
 use crate::admin::users::{self, ScramMechanism};
 use crate::admin::{AdminClient, AdminError};
 use crate::env::Env;
@@ -79,6 +80,7 @@ pub(super) enum Request {
         user: String,
         mechanism: ScramMechanism,
     },
+    AlterMembership(MembershipChange),
     CreateAcl(Acl),
     DeleteAcl(Acl),
     AlterQuota(QuotaEntity, Vec<(String, Option<f64>)>),
@@ -99,6 +101,7 @@ impl Change {
             | Request::DeleteCredential { user, mechanism } => {
                 ("user", format!("{user} ({})", mechanism.name()))
             }
+            Request::AlterMembership(it) => ("membership", format!("User:{} in Group:{}", it.user, it.group)),
             Request::CreateAcl(acl) | Request::DeleteAcl(acl) => ("acl", acl_name(acl)),
             Request::AlterQuota(entity, _) => {
                 let parts = entity
@@ -181,6 +184,9 @@ impl Change {
                 configs::alter(client, *kind, name, &changes, validate_only).await
             }
             Request::AlterQuota(entity, values) => quotas::alter(client, entity, values, validate_only).await,
+            Request::AlterMembership(change) => {
+                user_groups::alter(client, std::slice::from_ref(change), validate_only).await.map(drop)
+            }
             // The remaining requests have no validate-only form.
             _ if validate_only => Ok(()),
             Request::SetReplicationFactor(..) => unreachable!("the caller moves the replicas"),

@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::fields::{EXACT, is_plain_name};
-use super::manifest::{BROKER_DEFAULTS, ENTITY_KEYS, RESOURCE_KEYS, is_principal};
+use super::manifest::{BROKER_DEFAULTS, ENTITY_KEYS, RESOURCE_KEYS, USER_GROUPS, is_principal};
 use super::{prune, replication};
 use crate::admin::acls::{self, Acl, supported_operations};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::items::{has_code, only};
 use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::throttles::is_throttle;
-use crate::admin::{AdminClient, AdminError, KafkaError, doubts, users};
+use crate::admin::{AdminClient, AdminError, KafkaError, doubts, user_groups, users};
 use crate::security::acl::HostRange;
 use crate::types::ErrorCode;
 
@@ -22,12 +22,13 @@ const TOPIC_NAME_BYTES_MAX: usize = 249;
 const PROBES_PER_REQUEST: usize = 1000;
 
 /// The keys that come first in the YAML form, in this order. The others follow alphabetically, and `config` is last.
-const FIRST_KEYS: [&str; 15] = [
+const FIRST_KEYS: [&str; 16] = [
     "scope",
     BROKER_DEFAULTS,
     "topics",
     "groups",
     "users",
+    USER_GROUPS,
     "acls",
     "name",
     "principal",
@@ -67,6 +68,12 @@ impl Export {
         export.sections.insert("topics".to_owned(), topics.into());
         let users = users::list(client, &[]).await.and_then(|all| all.iter().map(user).collect());
         export.add("users", users)?;
+        match user_groups::list(client).await {
+            // Earlier releases reject a file with this section, and the omission of the ACLs has the same cause as its own.
+            Ok(groups) if groups.is_empty() => {}
+            lists if has_code(&lists, ErrorCode::UnsupportedVersion) || listed.is_err() => {}
+            lists => export.add(USER_GROUPS, lists.map(|all| all.iter().map(user_group).collect()))?,
+        }
         export.add("acls", listed.and_then(|all| acl_entries(&all)).map(Value::Array))?;
         let quotas = quotas::list(client, &QuotaEntity::new(), &[], false).await;
         export.add(
@@ -224,6 +231,10 @@ fn user(user: &users::User) -> Result<Value, AdminError> {
     user.error.clone().map_or(Ok(()), Err)?;
     let mechanisms: Vec<&str> = user.credentials.iter().map(|(mechanism, _)| mechanism.name()).collect();
     Ok(json!({ "name": name(&user.name, true), "mechanism": mechanisms, "keepPassword": true }))
+}
+
+fn user_group((group, users): (&String, &BTreeSet<String>)) -> Value {
+    json!({ "name": name(group, true), "members": Vec::from_iter(users.iter().map(|it| name(it, true))) })
 }
 
 /// ACLs that differ only in their operation share an entry.

@@ -6,12 +6,14 @@ use super::change::{Request, acl_name};
 use super::{ApplyError, Plan, Position};
 use crate::admin::AdminError;
 use crate::admin::acls::{Acl, Pattern};
+use crate::security::principal::may_overlap;
 
 /// The principal that runs the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Caller<'a> {
     SuperUser,
-    Principal(&'a str),
+    /// With its groups, as `Group:name`.
+    Principal(&'a str, &'a [String]),
     Unknown,
 }
 
@@ -19,7 +21,9 @@ impl Caller<'_> {
     fn may_match(self, acl: &Acl) -> bool {
         match self {
             Caller::SuperUser => false,
-            Caller::Principal(name) => acl.principal == name || acl.principal == "User:*",
+            Caller::Principal(name, groups) => {
+                acl.principal == name || acl.principal == "User:*" || groups.contains(&acl.principal)
+            }
             Caller::Unknown => true,
         }
     }
@@ -31,10 +35,10 @@ impl Caller<'_> {
 
     fn error(self, at: Option<Position>, verb: &str, acl: &Acl) -> ApplyError {
         let advice = match self {
-            Caller::Principal(name) if acl.permission == "DENY" && self.may_match(acl) => {
+            Caller::Principal(name, _) if acl.permission == "DENY" && self.may_match(acl) => {
                 format!("It runs as {name}")
             }
-            Caller::Principal(name) => format!("Add an ACL that allows {name} to Alter the cluster"),
+            Caller::Principal(name, _) => format!("Add an ACL that allows {name} to Alter the cluster"),
             _ => "Name the principal that it runs as with --principal".to_owned(),
         };
         let why = format!("{verb} the ACL `{}` could lock this command out. {advice}", acl_name(acl));
@@ -91,7 +95,7 @@ pub(super) fn plan_acls(
         };
         let why = if is_needed
             || (acl.permission == "ALLOW"
-                && matches!(caller, Caller::Principal(name) if acl.principal == name))
+                && matches!(caller, Caller::Principal(name, _) if acl.principal == name))
         {
             "it applies to this command"
         } else if admits_node(acl) && !wanted.keys().any(replaces) {
@@ -132,7 +136,7 @@ fn may_limit(deny: &Acl, allow: &Acl) -> bool {
     (deny.permission, allow.permission) == ("DENY", "ALLOW")
         && deny.pattern.resource_type == allow.pattern.resource_type
         && (covers(&deny.pattern, &allow.pattern.name) || covers(&allow.pattern, &deny.pattern.name))
-        && (deny.principal == allow.principal || deny.principal == "User:*" || allow.principal == "User:*")
+        && may_overlap(&deny.principal, &allow.principal)
 }
 
 fn covers(pattern: &Pattern, name: &str) -> bool {

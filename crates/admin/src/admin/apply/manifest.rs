@@ -8,6 +8,7 @@ use super::fields::{
     password_line, required, settings, word,
 };
 use super::scope::{NameKind, Scope};
+use super::user_groups::WantedGroups;
 use super::{ApplyError, Position, Sources, strimzi};
 use crate::admin::acls::{Acl, OPERATIONS, PATTERN_TYPES, PERMISSIONS, Pattern, supported_operations};
 use crate::admin::doubts;
@@ -21,7 +22,8 @@ use crate::security::acl::{HostRange, Resource, check_host};
 
 const PASSWORD_FILE_BYTES_MAX: u64 = 64 * 1024;
 const PASSWORD_KEYS: [&str; 4] = ["password", "passwordEnv", "passwordFile", "keepPassword"];
-const SECTIONS: [&str; 5] = ["topics", "users", "acls", "quotas", "groups"];
+const SECTIONS: [&str; 6] = ["topics", "users", USER_GROUPS, "acls", "quotas", "groups"];
+pub(super) const USER_GROUPS: &str = "userGroups";
 pub(super) const BROKER_DEFAULTS: &str = "brokerDefaults";
 pub(super) const RESOURCE_KEYS: [(&str, &str); 6] = [
     ("topic", "TOPIC"),
@@ -41,6 +43,7 @@ pub(super) type Section<K, V> = BTreeMap<K, (Position, V)>;
 pub struct Manifest {
     pub(super) topics: Option<Section<String, TopicSpec>>,
     pub(super) users: Option<Section<String, UserSpec>>,
+    pub(super) user_groups: Option<WantedGroups>,
     pub(super) acls: Option<BTreeMap<Acl, Position>>,
     pub(super) quotas: Option<Section<QuotaEntity, Section<String, f64>>>,
     pub(super) groups: Option<Section<String, Section<String, String>>>,
@@ -144,6 +147,9 @@ impl Manifest {
         for (name, (at, _)) in self.users.iter().flatten() {
             self.scope.check_entry(NameKind::User, name, *at)?;
         }
+        for (name, (at, _)) in self.user_groups.iter().flatten() {
+            self.scope.check_entry(NameKind::UserGroup, name, *at)?;
+        }
         for (name, (at, _)) in self.groups.iter().flatten() {
             self.scope.check_entry(NameKind::Group, name, *at)?;
         }
@@ -220,7 +226,7 @@ impl Builder<'_> {
                 None if key == "description" || key.starts_with("x-") => {}
                 None => {
                     return Err(
-                        at.error("Unknown key: use one of topics, users, acls, quotas, groups, brokerDefaults, scope, description")
+                        at.error("Unknown key: use one of topics, users, userGroups, acls, quotas, groups, brokerDefaults, scope, description")
                     );
                 }
             }
@@ -243,6 +249,10 @@ impl Builder<'_> {
             "users" => {
                 self.manifest.users.get_or_insert_default();
                 items.iter().try_for_each(|item| self.read_user(item, secrets))
+            }
+            USER_GROUPS => {
+                self.manifest.user_groups.get_or_insert_default();
+                items.iter().try_for_each(|item| self.read_user_group(item))
             }
             "acls" => {
                 self.manifest.acls.get_or_insert_default();
@@ -270,6 +280,15 @@ impl Builder<'_> {
         let group = name(required(item, "name")?)?;
         let values = config(item, ConfigResource::Group, &mut self.manifest.warnings)?;
         let replaced = self.manifest.groups.get_or_insert_default().insert(group, (item.at, values));
+        self.check_new(item.at, replaced)
+    }
+
+    fn read_user_group(&mut self, item: &Node) -> Result<(), ApplyError> {
+        check_entry_keys(item, &["name", "members"])?;
+        let members = required(item, "members")?.items().iter().map(|it| Ok((name(it)?, (it.at, ()))));
+        let entry = (item.at, members.collect::<Result<_, ApplyError>>()?);
+        let replaced =
+            self.manifest.user_groups.get_or_insert_default().insert(name(required(item, "name")?)?, entry);
         self.check_new(item.at, replaced)
     }
 

@@ -1,4 +1,4 @@
-//! Reconciles topics, users, ACLs, quotas, group settings and broker defaults with files, and exports them as such a file.
+//! Reconciles topics, users and their groups, ACLs, quotas, group settings and broker defaults with files, and exports them as such a file.
 //!
 //! `sources` finds the files, `document` parses their text, and `manifest` and `strimzi` read the desired state from it. `plan` and `settings` compare
 //! that with the cluster and validate the resulting changes; `scope`, `prune` and `lockout` limit what it deletes. Only
@@ -18,6 +18,7 @@ mod scope;
 mod settings;
 mod sources;
 mod strimzi;
+mod user_groups;
 
 pub use change::{Change, Difference};
 pub use export::Export;

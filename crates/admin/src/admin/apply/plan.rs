@@ -7,6 +7,7 @@ use super::lockout::{self, Caller};
 use super::manifest::{BROKER_DEFAULTS, Section, TopicSpec, UserSpec};
 use super::scope::{NameKind, Scope};
 use super::settings::{self, differences};
+use super::user_groups::{GroupPlanner, WantedGroups};
 use super::{ApplyError, Change, Difference, Manifest, Position, prune, replication};
 use crate::admin::acls::{self, Acl};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
@@ -16,12 +17,13 @@ use crate::admin::items::has_code;
 use crate::admin::quotas::{self, QuotaEntity};
 use crate::admin::topics::{self, NewTopic, Topic};
 use crate::admin::users::{self, DEFAULT_ITERATIONS, ScramMechanism};
-use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError, Target};
+use crate::admin::{AdminClient, AdminError, ClientSettings, KafkaError, Target, user_groups};
 use crate::config::alter::Resource;
 use crate::config::endpoint::SecurityProtocol;
 use crate::env::Env;
 use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
 use crate::security::acl::Operation;
+use crate::security::principal::is_group;
 use crate::security::sasl::jaas;
 use crate::types::{CollectBTree, ErrorCode};
 
@@ -96,6 +98,9 @@ impl Planner<'_> {
         }
         if let Some(wanted) = &manifest.acls {
             self.acls(&mut plan, wanted, scope, login.as_deref()).await?;
+        }
+        if let Some(wanted) = &manifest.user_groups {
+            Box::pin(self.user_groups(&mut plan, wanted, scope, login.as_deref())).await?;
         }
         // A failure must come before any deletion if it can. After its own password has changed, the client cannot reconnect.
         // Replicas take long to copy, so only what depends on them waits.
@@ -393,18 +398,15 @@ impl Planner<'_> {
         }
         let at = wanted.values().copied().min().filter(|_| is_disabled);
         let existing = existing.map_err(|cause| ApplyError { at, cause })?;
-        let user = if matches!(self.settings.protocol()?, SecurityProtocol::Plaintext) {
-            Some("ANONYMOUS")
-        } else {
-            login
-        };
-        let derived = user.map(|user| format!("User:{user}"));
-        let mut caller = Caller::Unknown;
-        if let Some(principal) = self.principal.or(derived.as_deref()) {
+        let (principal, mut caller) = (self.own_principal(login)?, Caller::Unknown);
+        let groups;
+        if let Some(principal) = &principal {
             caller = if self.is_super_user(principal).await? {
                 Caller::SuperUser
             } else {
-                Caller::Principal(principal)
+                groups =
+                    AccessQuestion::parse(principal, "Alter", "cluster", None)?.groups(self.client).await?;
+                Caller::Principal(principal, &groups)
             };
         }
         let is_owned = |acl: &Acl| self.prune && scope.owns_acl(acl);
@@ -417,6 +419,35 @@ impl Planner<'_> {
             plan.notes.push(format!("Keeping the ACL `{}`: {why}", acl_name(acl)));
         }
         lockout::plan_acls(plan, wanted, &existing, caller, &|acl| is_owned(acl) && !last.contains(acl))
+    }
+
+    async fn user_groups(
+        &self,
+        plan: &mut Plan,
+        wanted: &WantedGroups,
+        scope: &Scope,
+        login: Option<&str>,
+    ) -> Result<(), ApplyError> {
+        let existing = user_groups::list(self.client).await;
+        let is_absent = [ErrorCode::SecurityDisabled, ErrorCode::UnsupportedVersion]
+            .into_iter()
+            .any(|it| has_code(&existing, it));
+        if is_absent && wanted.is_empty() {
+            return Ok(());
+        }
+        let at = wanted.values().map(|it| it.0).min().filter(|_| is_absent);
+        let existing = &existing.map_err(|cause| ApplyError { at, cause })?;
+        let (acls, caller) = (&acls::list(self.client, &[]).await?, self.own_principal(login)?);
+        GroupPlanner { existing, acls, scope, prune: self.prune, caller: caller.as_deref() }
+            .plan(plan, wanted);
+        Ok(())
+    }
+
+    /// The principal that runs the command, if it is known.
+    fn own_principal(&self, login: Option<&str>) -> Result<Option<String>, AdminError> {
+        let is_anonymous = matches!(self.settings.protocol()?, SecurityProtocol::Plaintext);
+        let user = if is_anonymous { Some("ANONYMOUS") } else { login };
+        Ok(self.principal.map(str::to_owned).or_else(|| user.map(|it| format!("User:{it}"))))
     }
 
     async fn is_super_user(&self, principal: &str) -> Result<bool, AdminError> {
@@ -435,6 +466,13 @@ impl Planner<'_> {
         let link = self.client.link(Target::Any).await?;
         let feature = link.api_versions.finalized_features.iter().find(|it| *it.name == *"metadata.version");
         let level = feature.map_or(i16::MAX, |it| it.max_version_level);
+        let is_for_group =
+            |it: &&Change| matches!(&it.request, Request::CreateAcl(acl) if is_group(&acl.principal));
+        if let Some(change) = plan.changes.iter().find(is_for_group) {
+            user_groups::check_supported(self.client)
+                .await
+                .map_err(|cause| ApplyError { at: change.at, cause })?;
+        }
         for change in &plan.changes {
             let why = match &change.request {
                 Request::CreateAcl(acl) if acl.host.contains('/') && level < CIDR_ACLS => {

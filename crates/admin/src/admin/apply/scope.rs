@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use super::document::Node;
 use super::fields::{check_keys, check_values, name};
+use super::manifest::USER_GROUPS;
 use super::{ApplyError, Position};
 use crate::admin::acls::Acl;
 use crate::admin::quotas::QuotaEntity;
 
 /// The keys of a scope. Arrays in this module have the same order.
-const KEYS: [&str; 4] = ["topics", "users", "clientIds", "groups"];
+const KEYS: [&str; 5] = ["topics", "users", "clientIds", "groups", USER_GROUPS];
 
 #[derive(Clone, Copy)]
 pub(super) enum NameKind {
@@ -17,15 +18,16 @@ pub(super) enum NameKind {
     User,
     ClientId,
     Group,
+    UserGroup,
 }
 
 #[derive(Default)]
 pub(super) struct Scope {
     /// Names, and prefixes that end with `*`.
-    included: [Option<BTreeSet<String>>; 4],
-    excluded: [BTreeSet<String>; 4],
+    included: [Option<BTreeSet<String>>; 5],
+    excluded: [BTreeSet<String>; 5],
     /// The names of paused and unmanaged resources. Unlike an excluded topic, such a topic does not protect the ACLs on it.
-    skipped: [BTreeSet<String>; 4],
+    skipped: [BTreeSet<String>; 5],
     /// The sections that the files have in ottla's format. Without included names, such a section describes the whole cluster.
     pub(super) whole_sections: BTreeSet<&'static str>,
     /// A KafkaUser describes all ACLs and quotas of its own user, and says nothing about other users.
@@ -44,6 +46,9 @@ fn patterns(list: &Node) -> Result<Vec<String>, ApplyError> {
         }
         if text.starts_with("User:") {
             return Err(node.at.error("Name the user without User:"));
+        }
+        if text.starts_with("Group:") {
+            return Err(node.at.error("Name the group under userGroups, without Group:"));
         }
         Ok(text)
     };
@@ -65,7 +70,9 @@ impl Scope {
     pub(super) fn read(&mut self, node: &Node) -> Result<(), ApplyError> {
         check_keys(node, &[KEYS.as_slice(), &["exclude"]].concat())?;
         if node.entries()?.is_empty() {
-            return Err(node.at.error("A scope needs topics, users, clientIds, groups or exclude"));
+            return Err(node
+                .at
+                .error("A scope needs topics, users, clientIds, groups, userGroups or exclude"));
         }
         let exclude = node.get("exclude");
         exclude.map(|it| check_keys(it, &KEYS)).transpose()?;
@@ -133,10 +140,17 @@ impl Scope {
                 || self.resource_users.contains(name))
     }
 
+    pub(super) fn owns_user_group(&self, name: &str) -> bool {
+        !self.is_excluded(NameKind::UserGroup, name)
+            && (self.is_whole(USER_GROUPS) || self.includes(NameKind::UserGroup, name))
+    }
+
     /// An ACL belongs to its principal. One for `User:*` belongs to the whole cluster.
     pub(super) fn owns_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:");
+        let group = acl.principal.strip_prefix("Group:");
         if user.is_some_and(|it| self.is_excluded(NameKind::User, it))
+            || group.is_some_and(|it| self.is_excluded(NameKind::UserGroup, it))
             || (acl.pattern.resource_type == "TOPIC"
                 && has_match(&self.excluded[NameKind::Topic as usize], &acl.pattern.name))
         {
@@ -144,6 +158,7 @@ impl Scope {
         }
         let user = user.filter(|it| *it != "*");
         self.is_whole("acls")
+            || group.is_some_and(|it| self.includes(NameKind::UserGroup, it))
             || user.is_some_and(|it| self.includes(NameKind::User, it) || self.resource_users.contains(it))
     }
 

@@ -16,8 +16,10 @@ use crate::metadata::acls::Acl;
 use crate::schema::messages::explain_access::{
     Basis, ExplainAccessRequest, ExplainAccessResponse, NAME_BYTES_MAX,
 };
+use crate::security::Principal;
 use crate::security::acl::{AccessQuery, Operation, Resource, ResourceType};
 use crate::security::authorizer::Authorizer;
+use crate::security::principal::GROUP_PREFIX;
 use crate::types::ErrorCode;
 
 /// Stands for a client whose address no ACL names.
@@ -26,7 +28,7 @@ const ANY_OTHER_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 /// May a principal carry out an operation on a resource?
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessQuestion {
-    principal: String,
+    principal: Principal,
     operation: Operation,
     kind: ResourceType,
     name: String,
@@ -76,12 +78,28 @@ impl AccessQuestion {
         let host =
             host.map(|host| host.parse().map_err(|_| invalid("host", host, "use the client's IP address")));
         Ok(AccessQuestion {
-            principal: principal.to_owned(),
+            principal: Principal::new(principal),
             operation,
             kind: named.kind(),
             name: named.name().to_owned(),
             host: host.transpose()?,
         })
+    }
+
+    /// Assumes that the principal's token claims these groups, each with or without `Group:`.
+    pub fn with_claimed_groups<'a>(
+        self,
+        groups: impl IntoIterator<Item = &'a str>,
+    ) -> Result<AccessQuestion, AdminError> {
+        let names = groups.into_iter().map(|it| it.strip_prefix(GROUP_PREFIX).unwrap_or(it));
+        let principal = self.principal.clone().with_claimed_groups(names);
+        let principal = principal.map_err(|why| AdminError::Usage(format!("Invalid groups: {why}")))?;
+        Ok(AccessQuestion { principal, ..self })
+    }
+
+    /// The principal's groups as `Group:name`. Those of a token are included if the principal is the client's own.
+    pub(crate) async fn groups(&self, client: &AdminClient) -> Result<Vec<String>, AdminError> {
+        Ok(decide(client, self).await?.1.groups)
     }
 
     /// True if the broker reports the principal as one of its `super.users`. Apache Kafka never does.
@@ -161,7 +179,8 @@ async fn decide(
     question: &AccessQuestion,
 ) -> Result<(Basis, ExplainAccessResponse, bool), AdminError> {
     let request = ExplainAccessRequest {
-        principal: question.principal.clone(),
+        principal: question.principal.to_string(),
+        claimed_groups: question.principal.claimed_group_names().map(str::to_owned).collect(),
         host: question.query().address.to_string(),
         operation: question.operation as i8,
         resource_type: question.kind as i8,
@@ -200,7 +219,10 @@ async fn from_listed_acls(
         permission_type: PERMISSIONS.code(acl.permission),
     };
     let acls: Vec<_> = listed?.into_iter().map(stored).map(Arc::new).collect();
-    Authorizer::explain_with(&acls, &question.query()).ok_or_else(|| ErrorCode::BrokerNotAvailable.into())
+    // Such a broker knows no groups.
+    let principal = Principal::new(Arc::clone(question.principal.text()));
+    Authorizer::explain_with(&acls, &AccessQuery { principal: &principal, ..question.query() })
+        .ok_or_else(|| ErrorCode::BrokerNotAvailable.into())
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use super::diverged::Saved;
 use super::verify::access::AclIndex;
+use super::verify::site::Site;
 use super::waiting::summary;
 use crate::admin::items::has_code;
-use crate::admin::{AdminClient, AdminError, acls};
+use crate::admin::{AdminClient, AdminError};
 use crate::types::ErrorCode;
 
 /// Fails if the ACLs let a principal read a topic of `saved` records, but not `topic`.
@@ -12,11 +13,11 @@ pub(super) async fn check(client: &AdminClient, topic: &str, saved: &[Saved]) ->
     if saved.iter().all(|it| it.records == 0) {
         return Ok(());
     }
-    let listed = acls::list(client, &[]).await;
+    let listed = AclIndex::read(&Site::direct(client)).await;
     if has_code(&listed, ErrorCode::SecurityDisabled) {
         return Ok(());
     }
-    let acls = AclIndex::new(Vec::from_iter(listed?));
+    let acls = listed?;
     for Saved { topic: name, .. } in saved.iter().filter(|it| it.records > 0) {
         let readers = acls.further_readers(name, topic);
         if let Some(first) = readers.first() {

@@ -10,6 +10,7 @@ use super::stream::Bounds;
 use crate::admin::AdminClient;
 use crate::backup::format::Quota;
 use crate::backup::{BackupError, schemas};
+use crate::schema::messages::user_groups::UserGroups;
 use crate::schema::mirror::SourceAcl;
 use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, WriteBug};
 
@@ -23,6 +24,7 @@ pub(super) struct Cut {
     pub(super) partitions: Vec<CutPartition>,
     pub(super) groups: GroupOffsets,
     pub(super) acls: Option<Vec<SourceAcl>>,
+    pub(super) user_groups: UserGroups,
     pub(super) quotas: Option<Vec<Quota>>,
     pub(super) warnings: Vec<String>,
 }
@@ -44,7 +46,8 @@ impl Cut {
         let (began, mut warnings) = (client.now(), Vec::new());
         let layout = Layout::read(client, selection).await?;
         let topics = settings::topics(client, &layout, selection, &mut warnings).await?;
-        let acls = settings::acls(client, &mut warnings).await?;
+        let (acls, user_groups) = settings::acls(client, &mut warnings).await?.unzip();
+        let user_groups = user_groups.unwrap_or_default();
         let quotas = settings::quotas(client, &mut warnings).await?;
         let mut partitions = Vec::new();
         for (at, topic) in topics.iter().enumerate() {
@@ -76,7 +79,7 @@ impl Cut {
         } else {
             groups::limit_to(&mut groups, |topic, index| end_of(&partitions, topic, index));
         }
-        Ok(Cut { began, time, layout, topics, partitions, groups, acls, quotas, warnings })
+        Ok(Cut { began, time, layout, topics, partitions, groups, acls, user_groups, quotas, warnings })
     }
 
     /// Fetches name their topics, so their records belong to this cut only if the topics still have the same ids.

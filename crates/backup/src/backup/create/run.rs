@@ -329,6 +329,7 @@ impl<'a> Run<'a> {
             topics,
             groups: cut.groups.clone(),
             acls: cut.acls.clone(),
+            user_groups: cut.user_groups.clone(),
             quotas: cut.quotas.clone(),
             pages: Vec::new(),
             added_bytes: self.copy.uploads.added_bytes,

@@ -8,6 +8,7 @@ use super::selection::TopicSelection;
 use super::stream::Policy;
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::items::has_code;
+use crate::admin::user_groups::{self, UserGroups};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target, quotas, requests};
 use crate::backup::format::{Quota, TopicPoint};
 use crate::backup::{BackupError, schemas};
@@ -112,14 +113,15 @@ fn topic(name: &str, layout: &Layout, entries: &[ConfigEntry]) -> Result<Topic, 
     })
 }
 
-/// `None` if the user may not describe them.
+/// The ACLs and the lists of users in groups. `None` if the user may not describe them.
 pub(super) async fn acls(
     client: &AdminClient,
     warnings: &mut Vec<String>,
-) -> Result<Option<Vec<SourceAcl>>, AdminError> {
-    let response = call(client, Target::Any, 1..=3, &crate::admin::acls::request_for_all()).await?;
+) -> Result<Option<(Vec<SourceAcl>, UserGroups)>, AdminError> {
+    let request = user_groups::with_lists(crate::admin::acls::request_for_all());
+    let response = call(client, Target::Any, 1..=3, &request).await?;
     match ErrorCode::from_answer(response.error_code) {
-        ErrorCode::SecurityDisabled => return Ok(Some(Vec::new())),
+        ErrorCode::SecurityDisabled => return Ok(Some(Default::default())),
         ErrorCode::ClusterAuthorizationFailed => {
             let warning = "The point has no ACLs, and only the groups that the user may describe: the user needs \
                            Describe on the cluster.";
@@ -130,7 +132,7 @@ pub(super) async fn acls(
     }
     let mut acls = Vec::from_iter(requests::source_acls(&response));
     acls.sort();
-    Ok(Some(acls))
+    Ok(Some((acls, user_groups::lists_of(&response)?.unwrap_or_default())))
 }
 
 /// `None` if the user may not describe them.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{PageRef, RunId, StreamId};
+use crate::schema::messages::user_groups::UserGroups;
 use crate::schema::mirror::{NameFilter, SourceAcl};
 use crate::types::{LeaderEpoch, Ms, Offset, PartitionIndex, ProducerId, TopicId};
 
@@ -44,6 +45,9 @@ pub struct Manifest {
     pub groups: BTreeMap<String, BTreeMap<String, BTreeMap<PartitionIndex, GroupOffset>>>,
     /// `None` if the user may not describe them.
     pub acls: Option<Vec<SourceAcl>>,
+    /// The lists of users in groups, which are read with `acls`. Release 0.5.0 omits them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub user_groups: UserGroups,
     pub quotas: Option<Vec<Quota>>,
     /// The index, oldest first. It has every chunk that `topics` need, and may have others.
     pub pages: Vec<PageRef>,

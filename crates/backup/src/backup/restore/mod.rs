@@ -53,8 +53,10 @@ pub struct RestorePlan {
     /// The groups that have offsets on `topics`.
     pub groups: Vec<String>,
     pub schemas: SchemaPlan,
-    /// The ACLs and quotas that the cluster lacks.
+    /// The ACLs, memberships and quotas that the cluster lacks.
     pub acls: Vec<SourceAcl>,
+    #[serde(skip)]
+    pub memberships: Vec<crate::admin::user_groups::MembershipChange>,
     pub quotas: Vec<Quota>,
     pub gaps: Vec<Gap>,
     pub warnings: Vec<String>,
@@ -109,6 +111,7 @@ pub struct RestoreReport {
     /// The same for the groups that need not have lost their position, so the restore does not fail.
     pub unchanged_groups: BTreeMap<String, String>,
     pub acls: usize,
+    pub memberships: usize,
     pub quotas: usize,
 }
 

@@ -133,6 +133,11 @@ async fn build(
     );
     let acls =
         if options.acls { Box::pin(access::missing_acls(client, &selection)).await? } else { Vec::new() };
+    let memberships = if options.acls {
+        Box::pin(access::missing_memberships(client, &selection)).await?
+    } else {
+        Vec::new()
+    };
     let mut quotas = Vec::new();
     if options.topics.include.is_empty() {
         match Box::pin(access::missing_quotas(client, &selection)).await {
@@ -145,7 +150,18 @@ async fn build(
         topics.iter().flat_map(|topic| topic.manifest.gaps.iter().filter(|gap| gap.topic == topic.source));
     let gaps = gaps.cloned().collect();
     let (throttle, reset_groups) = (options.throttle, options.reset_groups.clone());
-    Ok(RestorePlan { topics, groups, schemas, acls, quotas, gaps, warnings, throttle, reset_groups })
+    Ok(RestorePlan {
+        topics,
+        groups,
+        schemas,
+        acls,
+        memberships,
+        quotas,
+        gaps,
+        warnings,
+        throttle,
+        reset_groups,
+    })
 }
 
 impl Planner<'_> {

@@ -10,6 +10,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
 use crate::controller::decide::access::acl_filter::AclFilter;
 use crate::controller::decide::access::acls::{self, FilterResult};
+use crate::metadata::MetadataImage;
 use crate::metadata::acls::Acl;
 use crate::schema::api::create_acls_request::AclCreation;
 use crate::schema::api::create_acls_response::AclCreationResult;
@@ -20,7 +21,8 @@ use crate::schema::api::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse,
 };
-use crate::schema::mirror::omitted_cluster;
+use crate::schema::messages::user_groups::USER_GROUPS_TAG;
+use crate::schema::mirror::{omitted_cluster, to_json};
 use crate::schema::text;
 use crate::security::acl::Operation;
 use crate::security::authorizer::StandardAcl;
@@ -41,8 +43,17 @@ impl Api for DescribeAcls {
     }
 
     async fn handle(cx: &RequestContext, request: DescribeAclsRequest) -> DescribeAclsResponse {
-        match describe(cx, &request) {
-            Ok(resources) => DescribeAclsResponse::default().with_resources(resources),
+        let image = cx.broker.image();
+        match describe(cx, &image, &request) {
+            Ok(resources) => {
+                let mut response = DescribeAclsResponse::default().with_resources(resources);
+                if request.unknown_tagged_fields.contains_key(&USER_GROUPS_TAG) {
+                    let groups = to_json(&image.user_groups());
+                    cx.count_said(groups.len());
+                    response.unknown_tagged_fields.insert(USER_GROUPS_TAG, groups.into());
+                }
+                response
+            }
             Err(error) => {
                 let (code, message) = code_and_message(Some(&error));
                 DescribeAclsResponse::default().with_error_code(code).with_error_message(message)
@@ -53,6 +64,7 @@ impl Api for DescribeAcls {
 
 fn describe(
     cx: &RequestContext,
+    image: &MetadataImage,
     request: &DescribeAclsRequest,
 ) -> Result<Vec<DescribeAclsResource>, ApiError> {
     require_cluster(cx, Operation::Describe)?;
@@ -69,7 +81,6 @@ fn describe(
         permission_type: request.permission_type,
     };
     filter.validate()?;
-    let image = cx.broker.image();
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
     // The ACLs that a switched mirror has left are this cluster's own. A failback needs them in place of the patterns that it removes.
     let omitted = omitted_cluster(&request.unknown_tagged_fields);

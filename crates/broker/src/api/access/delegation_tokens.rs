@@ -122,7 +122,14 @@ fn authorize_creation(
         return Err(ErrorCode::InvalidPrincipalType);
     }
     let renewers = request.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name).into());
-    Ok(NewToken { owner, requester, renewers: renewers.collect(), max_lifetime_ms: request.max_lifetime_ms })
+    let groups = if owner == requester { cx.principal().claimed_groups().to_vec() } else { Vec::new() };
+    Ok(NewToken {
+        owner,
+        requester,
+        renewers: renewers.collect(),
+        max_lifetime_ms: request.max_lifetime_ms,
+        groups,
+    })
 }
 
 /// The type and the name of the owner, who is the requester unless the request names another.

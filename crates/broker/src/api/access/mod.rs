@@ -1,4 +1,4 @@
-//! The SASL exchange, and the admin APIs for ACLs, client quotas, SCRAM credentials and delegation tokens.
+//! The SASL exchange, and the admin APIs for ACLs, groups of users, client quotas, SCRAM credentials and delegation tokens.
 //!
 //! Any node describes those from its metadata image. A change is forwarded to the active controller, whose handler authorizes it and
 //! submits a decision of `controller::decide::access`.
@@ -8,6 +8,7 @@ mod client_quotas;
 mod delegation_tokens;
 mod sasl;
 mod scram_credentials;
+mod user_groups;
 
 pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
 pub(crate) use client_quotas::{AlterClientQuotas, DescribeClientQuotas};
@@ -17,6 +18,7 @@ pub(crate) use delegation_tokens::{
 };
 pub(super) use sasl::{SaslAuthenticate, SaslHandshake, begin_raw_message};
 pub(crate) use scram_credentials::{AlterUserScramCredentials, DescribeUserScramCredentials};
+pub(crate) use user_groups::AlterUserGroups;
 
 use super::RequestContext;
 use super::controller_gate::{DEFAULT_WAIT, deadline_of, submit_error};

@@ -471,4 +471,5 @@ pub(super) const RULES: &[AccessRule] = &[
         &[check(Alter, Cluster, Whole), check(Write, Topic, Each)],
     ),
     nodes_only!(messages::report_racks::ReportRacksRequest),
+    rule(messages::user_groups::AlterUserGroupsRequest::KEY, &[check(Alter, Cluster, Whole)]),
 ];

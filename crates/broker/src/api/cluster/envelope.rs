@@ -11,9 +11,8 @@ use tokio::time::Instant;
 use crate::api::forwarding::is_forwardable;
 use crate::api::response::{Part, Response};
 use crate::api::{Answer, Api, On, RequestContext, registry};
-use crate::controller::remote::envelope::{TAG_OFFSET, address_from_wire, decode_principal, timeout_of};
+use crate::controller::remote::envelope::{TAG_OFFSET, address_from_wire, client_of, timeout_of};
 use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
-use crate::security::Principal;
 use crate::security::acl::{Operation, Resource};
 use crate::types::ErrorCode;
 use crate::wire::header::RequestHeader;
@@ -64,11 +63,8 @@ fn open(
 ) -> Result<(Arc<crate::api::ConnectionInfo>, Answer), ErrorCode> {
     let deadline = timeout_of(&envelope).map(|timeout| Instant::now() + timeout);
     let (principal, address) = match envelope.request_principal {
-        Some(bytes) => {
-            let (name, is_token_authenticated) =
-                decode_principal(bytes).ok_or(ErrorCode::PrincipalDeserializationFailure)?;
-            let mut principal = Principal::new(name);
-            principal.is_token_authenticated = is_token_authenticated;
+        Some(_) => {
+            let principal = client_of(&envelope).ok_or(ErrorCode::PrincipalDeserializationFailure)?;
             (principal, address_from_wire(&envelope.client_host_address).ok_or(ErrorCode::InvalidRequest)?)
         }
         // The request is the broker's own, so ACLs for its host apply.

@@ -83,7 +83,7 @@ pub(super) fn topic_access(cx: &RequestContext) -> Option<TopicAccess> {
     let (principal, address) = (cx.principal().clone(), cx.connection.peer.ip().to_canonical());
     let (api_key, listener) = (cx.api_key, Arc::clone(&cx.connection.listener.name));
     let client_id = cx.client_id.to_string();
-    let client = (Arc::clone(principal.text()), address);
+    let client = (principal.clone(), address);
     Some(TopicAccess::new(client, move |topic| {
         let context = AuthorizationContext {
             principal: &principal,

@@ -42,7 +42,9 @@ fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCo
     let address: IpAddr = request.address.parse().map_err(|_| ErrorCode::InvalidRequest)?;
     let is_known = config.broker_listeners.iter().any(|it| it.listener == request.listener);
     let listener = if is_known { request.listener.as_str() } else { &own.listener.name };
-    let principal = Principal::new(request.principal.as_str());
+    let principal = Principal::new(request.principal.as_str())
+        .with_claimed_groups(request.claimed_groups.iter().map(String::as_str))
+        .map_err(|_| ErrorCode::InvalidRequest)?;
     let (security, services) = (Arc::clone(&own.security), Arc::clone(&own.services));
     let mut user = ConnectionInfo::of_console_user(security, services, listener, principal, address);
     user.session = own.session.as_ref().map(|session| Box::new(session.inherited()));

@@ -26,7 +26,7 @@ impl Api for DescribePartitionActivity {
         request: DescribePartitionActivityRequest,
     ) -> DescribePartitionActivityResponse {
         let sees_all_transactions =
-            cx.security().authorizer.as_ref().is_none_or(|it| it.is_super_user(cx.principal().text()));
+            cx.security().authorizer.as_ref().is_none_or(|it| it.is_super_user(cx.principal()));
         let image = cx.broker.image();
         let copy = image.mirrored_topic(image.topics().id_of(&request.topic));
         let mirror =

@@ -4,6 +4,7 @@ use crate::api::{Api, On, RequestContext};
 use crate::schema::messages::explain_access::{
     Basis, ExplainAccessRequest, ExplainAccessResponse, NAME_BYTES_MAX,
 };
+use crate::security::Principal;
 use crate::security::acl::{AccessQuery, Operation, Resource, ResourceType};
 use crate::types::ErrorCode;
 
@@ -45,10 +46,17 @@ async fn explain(
     let Some(authorizer) = cx.security().authorizer.clone() else {
         return Ok(ExplainAccessResponse { basis: Basis::NoAuthorizer as i8, ..Default::default() });
     };
+    let principal = if request.claimed_groups.is_empty() && request.principal == **cx.principal().text() {
+        cx.principal().clone()
+    } else {
+        Principal::new(request.principal.as_str())
+            .with_claimed_groups(request.claimed_groups.iter().map(String::as_str))
+            .map_err(|_| ErrorCode::InvalidRequest)?
+    };
     // The search for near misses scans every ACL.
     let explained = cx.broker.tasks.run_blocking(move || {
         let resource = Resource::of(kind, &request.resource_name);
-        authorizer.explain(&AccessQuery { principal: &request.principal, address, operation, resource })
+        authorizer.explain(&AccessQuery { principal: &principal, address, operation, resource })
     });
     explained.await.flatten().ok_or(ErrorCode::BrokerNotAvailable)
 }

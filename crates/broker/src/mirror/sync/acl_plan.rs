@@ -8,10 +8,10 @@ use std::ops::Bound;
 
 use crate::schema::mirror::{NameMatcher, SourceAcl};
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::security::principal::{GROUP_PREFIX, is_collective, is_group, may_overlap};
 use crate::types::CollectBTree;
 
 pub(super) const ACLS_MAX: usize = 100_000;
-const EVERYONE: &str = "User:*";
 
 /// The topics or the groups of a mirror.
 pub(super) struct Scope {
@@ -208,10 +208,12 @@ pub(super) fn wanted(
     let grants = wanted.iter().filter(|it| is_allow(it));
     let users: BTreeSet<String> = grants.map(|it| it.principal.clone()).collect_btree();
     let transactional = source.iter().filter(|it| is_on(it, ResourceType::TransactionalId));
-    let allows_everyone = transactional.clone().any(|it| is_allow(it) && it.principal == EVERYONE);
+    let allows_several = transactional.clone().any(|it| is_allow(it) && is_collective(&it.principal));
     wanted.extend(
         transactional
-            .filter(|it| it.principal == EVERYONE || is_for(it, &users) || (allows_everyone && !is_allow(it)))
+            .filter(|it| {
+                is_collective(&it.principal) || is_for(it, &users) || (allows_several && !is_allow(it))
+            })
             .cloned(),
     );
     wanted.extend(groups.select(ResourceType::Group, source, &local.owned)?);
@@ -265,7 +267,7 @@ fn limits(denial: &SourceAcl, grant: &SourceAcl) -> bool {
 }
 
 fn share_principal(one: &SourceAcl, other: &SourceAcl) -> bool {
-    one.principal == other.principal || one.principal == EVERYONE || other.principal == EVERYONE
+    may_overlap(&one.principal, &other.principal)
 }
 
 fn check_count(acls: &[SourceAcl]) -> Result<(), String> {
@@ -295,9 +297,11 @@ fn overlap(one: &SourceAcl, other: &SourceAcl) -> bool {
 }
 
 fn is_for(acl: &SourceAcl, principals: &BTreeSet<String>) -> bool {
+    let mut groups = principals.range::<str, _>((Bound::Included(GROUP_PREFIX), Bound::Unbounded));
     principals.contains(&acl.principal)
-        || principals.contains(EVERYONE)
-        || acl.principal == EVERYONE && !principals.is_empty()
+        || principals.contains("User:*")
+        || groups.next().is_some_and(|it| is_group(it))
+        || is_collective(&acl.principal) && !principals.is_empty()
 }
 
 pub(super) fn is_allow(acl: &SourceAcl) -> bool {

@@ -94,6 +94,7 @@ impl RestCall {
         Ok(Some(AliasSetter {
             principal: self.caller.principal.text().to_string(),
             host: self.caller.address.to_string(),
+            groups: self.caller.principal.claimed_group_names().map(str::to_owned).collect(),
         }))
     }
 }
@@ -101,6 +102,13 @@ impl RestCall {
 impl Caller {
     fn acting_as(&self, setter: &AliasSetter) -> Option<Caller> {
         let address = setter.host.parse().ok()?;
-        Some(Caller { principal: Principal::new(setter.principal.as_str()), address, ..self.clone() })
+        // The stored groups must not outlast the setter's own membership.
+        let principal = if setter.principal == **self.principal.text() {
+            self.principal.clone()
+        } else {
+            let groups = setter.groups.iter().map(String::as_str);
+            Principal::new(setter.principal.as_str()).with_claimed_groups(groups).ok()?
+        };
+        Some(Caller { principal, address, ..self.clone() })
     }
 }

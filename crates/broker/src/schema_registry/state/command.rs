@@ -103,6 +103,9 @@ pub(crate) struct Precheck {
 pub(crate) struct AliasSetter {
     pub(crate) principal: String,
     pub(crate) host: String,
+    /// The groups that its token claimed then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) groups: Vec<String>,
 }
 
 /// Subjects and scopes are qualified. The caller has resolved aliases, because it authorizes their targets.

@@ -91,7 +91,8 @@ impl RecordWriter<'_> {
                 alias_setter.cloned()
             };
             if let Some((alias, setter)) = new.get("alias").cloned().zip(setter) {
-                let value = json!({"alias": alias, "principal": setter.principal, "host": setter.host});
+                let mut value = json!(setter);
+                value["alias"] = alias;
                 new.insert(ALIAS_SETTER_FIELD.to_owned(), value);
             }
             self.put(&KeyType::Config.key(scope), encode_settings(scope, new));

@@ -360,7 +360,8 @@ fn the_leader_does_not_parse_a_schema_that_the_sender_has_checked() {
 fn an_alias_keeps_its_setter_until_it_is_changed() {
     let mut registry = TestRegistry::default();
     let mut set = |user: &str, update: Value| {
-        let alias_setter = Some(AliasSetter { principal: user.into(), host: "127.0.0.1".into() });
+        let alias_setter =
+            Some(AliasSetter { principal: user.into(), host: "127.0.0.1".into(), groups: Vec::new() });
         registry
             .run(Command::SetConfig {
                 scope: "s".into(),

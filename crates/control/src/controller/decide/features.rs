@@ -71,6 +71,9 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     if name == crate::metadata::racks::FEATURE {
         return invalid("The controller sets this level while min.insync.racks is above 1.".to_owned());
     }
+    if name == crate::metadata::user_groups::FEATURE {
+        return invalid("The controller sets this level while groups of users are in use.".to_owned());
+    }
     if name == mirrors::FEATURE {
         return invalid(
             "The first mirror or restore of a backup raises this level, and `ottla mirror purge` lowers it."

@@ -14,6 +14,9 @@ use super::super::service::ControllerError;
 use super::error_of;
 use crate::schema::api::{EnvelopeRequest, EnvelopeResponse};
 use crate::schema::messages::default_principal_data::DefaultPrincipalData;
+use crate::schema::mirror::{from_json, to_json};
+use crate::security::Principal;
+use crate::security::principal::{CLAIMED_GROUPS_MAX, GROUP_NAME_BYTES_MAX};
 use crate::types::Offset;
 use crate::wire::guard;
 use crate::wire::header::{decode_response, encode_request};
@@ -25,6 +28,8 @@ pub const VERSION: i16 = 0;
 pub const TAG_OFFSET: i32 = 10_000;
 /// Tag of ours in the request: the milliseconds within which the broker needs the response, 4 bytes. Older controllers ignore it.
 const TAG_TIMEOUT: i32 = 10_000;
+/// Tag of ours in the request: the names of the client's claimed groups, as a JSON array.
+const TAG_CLAIMED_GROUPS: i32 = 10_001;
 /// A principal has no more bytes than this.
 const PRINCIPAL_BYTES_MAX: usize = 64 << 10;
 const PRINCIPAL_VERSION: i16 = 0;
@@ -33,9 +38,7 @@ const PRINCIPAL_VERSION: i16 = 0;
 pub struct ClientRequest<'a> {
     /// The header and the body.
     pub data: Bytes,
-    /// In the `Type:name` form.
-    pub principal: &'a str,
-    pub is_token_authenticated: bool,
+    pub principal: &'a Principal,
     pub address: IpAddr,
 }
 
@@ -43,11 +46,27 @@ impl ClientRequest<'_> {
     pub(crate) fn into_envelope(self, timeout_ms: i32) -> Result<EnvelopeRequest, String> {
         let mut envelope = EnvelopeRequest::default()
             .with_request_data(self.data)
-            .with_request_principal(Some(principal_to_wire(self.principal, self.is_token_authenticated)?))
+            .with_request_principal(Some(principal_to_wire(self.principal.text(), self.principal.is_token_authenticated)?))
             .with_client_host_address(address_to_wire(self.address));
         envelope.unknown_tagged_fields.insert(TAG_TIMEOUT, Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
+        if !self.principal.claimed_groups().is_empty() {
+            let names = Vec::from_iter(self.principal.claimed_group_names());
+            envelope.unknown_tagged_fields.insert(TAG_CLAIMED_GROUPS, to_json(&names).into());
+        }
         Ok(envelope)
     }
+}
+
+/// The client of a forwarded request, with its claimed groups. `None` if the Envelope has no valid one.
+pub fn client_of(envelope: &EnvelopeRequest) -> Option<Principal> {
+    let (name, is_token_authenticated) = decode_principal(envelope.request_principal.clone()?)?;
+    let mut principal = Principal::new(name);
+    principal.is_token_authenticated = is_token_authenticated;
+    let Some(json) = envelope.unknown_tagged_fields.get(&TAG_CLAIMED_GROUPS) else { return Some(principal) };
+    // JSON writes a control character in six bytes.
+    let bytes_max = CLAIMED_GROUPS_MAX * (6 * GROUP_NAME_BYTES_MAX + 4);
+    let names: Vec<String> = from_json(Some(json).filter(|it| it.len() <= bytes_max)?).ok()?;
+    principal.with_claimed_groups(names.iter().map(String::as_str)).ok()
 }
 
 /// The time within which the broker needs the response, if it sent one.
@@ -126,7 +145,7 @@ pub fn principal_from_wire(bytes: Bytes) -> Option<Arc<str>> {
 }
 
 /// The principal in an Envelope, and whether it authenticated with a delegation token.
-pub fn decode_principal(mut bytes: Bytes) -> Option<(Arc<str>, bool)> {
+fn decode_principal(mut bytes: Bytes) -> Option<(Arc<str>, bool)> {
     if bytes.len() > PRINCIPAL_BYTES_MAX || bytes.try_get_i16().ok()? != PRINCIPAL_VERSION {
         return None;
     }
@@ -177,14 +196,16 @@ mod tests {
     }
 
     #[test]
-    fn the_token_flag_and_the_timeout_travel_with_a_clients_request() {
+    fn the_token_flag_the_groups_and_the_timeout_travel_with_a_clients_request() {
         for is_token_authenticated in [false, true] {
             let (data, address) = (Bytes::from_static(b"request"), IpAddr::from([10, 0, 0, 1]));
-            let request = ClientRequest { data, principal: "User:alice", is_token_authenticated, address };
-            let envelope = request.into_envelope(875).unwrap();
+            let mut principal = Principal::user("alice").with_claimed_groups(["a,\"b", "c"]).unwrap();
+            principal.is_token_authenticated = is_token_authenticated;
+            let mut envelope = ClientRequest { data, principal: &principal, address }.into_envelope(875).unwrap();
             assert_eq!(timeout_of(&envelope), Some(Duration::from_millis(875)));
-            let principal = decode_principal(envelope.request_principal.unwrap());
-            assert_eq!(principal, Some(("User:alice".into(), is_token_authenticated)));
+            assert_eq!(client_of(&envelope), Some(principal));
+            envelope.unknown_tagged_fields.insert(TAG_CLAIMED_GROUPS, Bytes::from_static(b"["));
+            assert_eq!(client_of(&envelope), None);
         }
         assert_eq!(timeout_of(&EnvelopeRequest::default()), None);
     }

@@ -139,7 +139,7 @@ pub const PLUGIN_KEYS: &[(&str, &str)] = &[
     ),
     (
         "super.users",
-        "Principals that are allowed everything, separated by semicolons, as in `User:admin;User:broker`.",
+        "Principals that are allowed everything, separated by semicolons, as in `User:admin;User:broker;Group:platform`.",
     ),
 ];
 

@@ -8,6 +8,7 @@ message! {
         address: String, [0+];
         listener: String, [0+];
         has_logged_in: bool, [0+];
+        claimed_groups: Vec<String>, [0+], tag 0 [0+];
     }
 }
 

@@ -6,24 +6,29 @@ pub const NAME_BYTES_MAX: usize = i16::MAX as usize;
 pub(crate) const RELATED_MAX: usize = 5;
 
 message! {
-    /// The operation and the resource type have Kafka's codes. The host is an IP address.
+    /// The operation and the resource type have Kafka's codes. The host is an IP address. `claimed_groups` are the names of the groups
+    /// that the principal's token is assumed to have.
     ExplainAccessRequest [0] flexible [0+] {
         principal: String, [0+];
         host: String, [0+];
         operation: i8, [0+];
         resource_type: i8, [0+];
         resource_name: String, [0+];
+        claimed_groups: Vec<String>, [0+], tag 0 [0+];
     }
 }
 
 message! {
     /// The [`Basis`] of the decision, and the ACLs that bear on it in the order of their [`Relation`]. `omitted` counts further ones.
+    /// `groups` has all groups of the principal, and `super_group` the one that makes it a super user, each as `Group:name`.
     ExplainAccessResponse [0] flexible [0+] {
         error_code: i16, [0+];
         basis: i8, [0+];
         allows_without_acls: bool, [0+];
         acls: Vec<RelatedAcl>, [0+];
         omitted: i32, [0+];
+        groups: Vec<String>, [0+], tag 0 [0+];
+        super_group: String, [0+], tag 1 [0+];
     }
 }
 

@@ -98,6 +98,9 @@ pub mod restore_topic;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]
 pub mod schema_registry;
+#[allow(unreachable_pub, dead_code)]
+#[doc(hidden)]
+pub mod user_groups;
 
 pub use add_raft_voter_request::AddRaftVoterRequest;
 pub use add_raft_voter_response::AddRaftVoterResponse;

@@ -144,6 +144,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10070 => &messages::restore::AlterRestoreRequest::LAYOUT,
         10071 => &messages::restore::RestoreLogsRequest::LAYOUT,
         10080 => &messages::report_racks::ReportRacksRequest::LAYOUT,
+        10090 => &messages::user_groups::AlterUserGroupsRequest::LAYOUT,
         _ => return None,
     })
 }

@@ -135,6 +135,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10062 => &messages::balance::CollectLoadResponse::LAYOUT,
         10071 => &messages::restore::RestoreLogsResponse::LAYOUT,
         10080 => &messages::report_racks::ReportRacksResponse::LAYOUT,
+        10090 => &messages::user_groups::AlterUserGroupsResponse::LAYOUT,
         _ => return None,
     })
 }

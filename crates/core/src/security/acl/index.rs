@@ -14,6 +14,7 @@ use super::host::{AddressKey, HostRange, address_key};
 use super::trie::{Trie, Value};
 use super::{Operation, PatternType, Permission, Resource, ResourceType};
 use crate::metadata::acls::Acl;
+use crate::security::principal::is_group;
 
 pub(super) const ANY_RESOURCE: &str = "*";
 pub(super) const ANY_PRINCIPAL: &str = "User:*";
@@ -37,6 +38,8 @@ pub(crate) struct AclIndex {
     resources: [Trie<Patterns>; 6],
     /// The ALLOW entries by resource type, operation, principal and id, for [`AclIndex::find_any`].
     allowed: OrdMap<(i8, i8, Arc<str>, Uuid), Arc<Acl>>,
+    /// The number of ACLs whose principal is a group.
+    group_acls: usize,
 }
 
 /// The ACLs that have one resource name, by client key.
@@ -58,10 +61,12 @@ struct Entry {
     acl: Arc<Acl>,
 }
 
-/// The keys under which the ACLs of one client are stored.
-struct Client {
-    keys: [ClientKey; 2],
-    address: AddressKey,
+/// The principals and the address of one client.
+pub(crate) struct Client<'a, Groups> {
+    pub(crate) principal: &'a str,
+    /// Each is in the form `Group:name`.
+    pub(crate) groups: Groups,
+    pub(crate) address: IpAddr,
 }
 
 type ClientKey = SmallVec<[u8; 192]>;
@@ -85,6 +90,7 @@ impl AclIndex {
         let (host, operations) = (HostRange::parse(&acl.host), decided_operations(acl.operation, is_allow));
         let entry = Entry { id, host, operations, is_allow, acl: Arc::clone(acl) };
         self.update(acl, |entries| entries.push(entry));
+        self.group_acls += usize::from(is_group(&acl.principal));
         if is_allow {
             self.allowed.insert(allowed_key(id, acl), Arc::clone(acl));
         }
@@ -93,44 +99,52 @@ impl AclIndex {
     pub(crate) fn remove(&mut self, id: Uuid, acl: &Acl) {
         self.update(acl, |entries| entries.retain(|entry| entry.id != id));
         self.allowed.remove(&allowed_key(id, acl));
+        self.group_acls -= usize::from(is_group(&acl.principal));
     }
 
-    /// A DENY takes precedence over every ALLOW.
-    pub(crate) fn find(
+    pub(crate) fn has_group_acls(&self) -> bool {
+        self.group_acls > 0
+    }
+
+    /// A DENY for the client or any of its groups takes precedence over every ALLOW.
+    pub(crate) fn find<'g>(
         &self,
-        principal: &str,
-        address: IpAddr,
+        client: Client<'_, impl Iterator<Item = &'g Arc<str>>>,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Match<'_> {
-        let patterns = self.patterns(resource.kind(), resource.name(), true);
-        Client::new(principal, address).find(patterns, operation)
+        find_in(|| self.patterns(resource.kind(), resource.name(), true), client, operation)
     }
 
     /// An ALLOW for the operation on resources of this type that no DENY covers entirely. Implied operations do not count, as in Kafka.
-    pub(crate) fn find_any(
+    pub(crate) fn find_any<'g>(
         &self,
-        principal: &str,
-        address: IpAddr,
+        client: Client<'_, impl Iterator<Item = &'g Arc<str>> + Clone>,
         operation: Operation,
         kind: ResourceType,
     ) -> Option<&Acl> {
-        let client = Client::new(principal, address);
-        let granted = |principal: &str, operation: Operation| {
-            let first = (kind as i8, operation as i8, Arc::<str>::from(principal), Uuid::nil());
-            let last = (first.0, first.1, Arc::clone(&first.2), Uuid::max());
+        let address = address_key(client.address);
+        let granted = |principal: &Arc<str>, operation: Operation| {
+            let first = (kind as i8, operation as i8, Arc::clone(principal), Uuid::nil());
+            let last = (first.0, first.1, Arc::clone(principal), Uuid::max());
             self.allowed.range(first..=last).map(|(_, acl)| &**acl)
         };
-        let mut candidates = [principal, ANY_PRINCIPAL]
+        let mut candidates = [client.principal, ANY_PRINCIPAL]
             .into_iter()
-            .flat_map(|principal| granted(principal, operation).chain(granted(principal, Operation::All)));
+            .map(Arc::from)
+            .chain(client.groups.clone().cloned())
+            .flat_map(|principal| granted(&principal, operation).chain(granted(&principal, Operation::All)));
         candidates.find(|acl| {
             let is_literal = acl.pattern_type == PatternType::Literal as i8;
             // Only a DENY on `*` covers an ALLOW on `*`.
             let name =
                 if is_literal && &*acl.resource_name == ANY_RESOURCE { "" } else { &acl.resource_name };
-            HostRange::parse(&acl.host).is_some_and(|host| host.contains(&client.address))
-                && !matches!(client.find(self.patterns(kind, name, is_literal), operation), Match::Denied(_))
+            let client = Client { groups: client.groups.clone(), ..client };
+            HostRange::parse(&acl.host).is_some_and(|host| host.contains(&address))
+                && !matches!(
+                    find_in(|| self.patterns(kind, name, is_literal), client, operation),
+                    Match::Denied(_)
+                )
         })
     }
 
@@ -161,33 +175,52 @@ impl AclIndex {
     }
 }
 
-impl Client {
-    fn new(principal: &str, address: IpAddr) -> Client {
-        let address = address_key(address);
-        Client { keys: [client_key(principal, &address), client_key(ANY_PRINCIPAL, &address)], address }
+/// An ALLOW for the client itself is preferred to one for a group.
+fn find_in<'a, 'g, P: Iterator<Item = &'a Trie<Entries>>>(
+    patterns: impl Fn() -> P,
+    client: Client<'_, impl Iterator<Item = &'g Arc<str>>>,
+    operation: Operation,
+) -> Match<'a> {
+    let address = address_key(client.address);
+    let keys = [client_key(client.principal, &address), client_key(ANY_PRINCIPAL, &address)];
+    let mut found = find_by_keys(patterns(), &keys, &address, operation);
+    if matches!(found, Match::Denied(_) | Match::NoAcls) {
+        return found;
     }
-
-    fn find<'a>(&self, patterns: impl Iterator<Item = &'a Trie<Entries>>, operation: Operation) -> Match<'a> {
-        let mut found = Match::NoAcls;
-        for clients in patterns {
-            if matches!(found, Match::NoAcls) {
-                found = Match::Unmatched;
-            }
-            for entry in self.keys.iter().flat_map(|key| clients.along(key)).flat_map(|(entries, _)| entries)
-            {
-                if entry.operations & bit(operation) == 0
-                    || !entry.host.is_some_and(|host| host.contains(&self.address))
-                {
-                    continue;
-                }
-                if !entry.is_allow {
-                    return Match::Denied(&entry.acl);
-                }
-                found = Match::Allowed(&entry.acl);
-            }
+    for group in client.groups {
+        match find_by_keys(patterns(), &[client_key(group, &address)], &address, operation) {
+            denied @ Match::Denied(_) => return denied,
+            allowed @ Match::Allowed(_) if matches!(found, Match::Unmatched) => found = allowed,
+            _ => {}
         }
-        found
     }
+    found
+}
+
+fn find_by_keys<'a>(
+    patterns: impl Iterator<Item = &'a Trie<Entries>>,
+    keys: &[ClientKey],
+    address: &AddressKey,
+    operation: Operation,
+) -> Match<'a> {
+    let mut found = Match::NoAcls;
+    for clients in patterns {
+        if matches!(found, Match::NoAcls) {
+            found = Match::Unmatched;
+        }
+        for entry in keys.iter().flat_map(|key| clients.along(key)).flat_map(|(entries, _)| entries) {
+            if entry.operations & bit(operation) == 0
+                || !entry.host.is_some_and(|host| host.contains(address))
+            {
+                continue;
+            }
+            if !entry.is_allow {
+                return Match::Denied(&entry.acl);
+            }
+            found = Match::Allowed(&entry.acl);
+        }
+    }
+    found
 }
 
 fn slot(kind: ResourceType) -> usize {

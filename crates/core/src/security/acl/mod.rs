@@ -9,7 +9,7 @@ mod trie;
 pub use codes::{Operation, PatternType, Permission, ResourceType};
 pub(crate) use host::JavaAddress;
 pub use host::{HostKind, HostRange, address_key, check_host};
-pub(crate) use index::{AclIndex, Match};
+pub(crate) use index::{AclIndex, Client, Match};
 pub use relation::AccessQuery;
 
 /// What an operation acts on.

@@ -30,6 +30,8 @@ pub(super) enum AuditEvent<'a> {
         mechanism: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         principal: Option<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        groups: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
     },
@@ -41,6 +43,8 @@ pub(super) enum AuditEvent<'a> {
         resource_type: &'a str,
         resource_name: Option<String>,
         rule: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group: Option<String>,
     },
     Change {
         #[serde(flatten)]

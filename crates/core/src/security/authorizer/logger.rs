@@ -125,6 +125,7 @@ impl fmt::Display for Rule<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Rule::SuperUser => out.write_str("SuperUser"),
+            Rule::SuperGroup(group) => write!(out, "SuperUser({})", Escaped(group)),
             Rule::NotLoaded => out.write_str("NotLoaded"),
             Rule::DefaultAllow => out.write_str("DefaultAllow"),
             Rule::DefaultDeny => out.write_str("DefaultDeny"),

@@ -183,6 +183,7 @@ impl UserDialer {
             address: self.user.address.to_string(),
             listener: listener.to_owned(),
             has_logged_in: self.user.has_logged_in,
+            claimed_groups: self.user.principal.claimed_group_names().map(str::to_owned).collect(),
         };
         let response = connection.call(0, &request, Instant::now() + CONNECT_TIMEOUT).await;
         let why = match response.map(|response| ErrorCode::from_answer(response.error_code)) {

@@ -6,6 +6,7 @@ use crate::admin::explain::{Finding, Severity};
 use crate::admin::text::option;
 use crate::schema::messages::explain_access::{Basis, ExplainAccessResponse, RelatedAcl, Relation};
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::security::principal::is_group;
 
 const NEAR_MISSES: [(Relation, &str); 6] = [
     (Relation::OtherHost, "Near miss, for another host"),
@@ -40,6 +41,8 @@ pub(super) fn findings(
         let acls = matching().filter(|acl| is_allow(acl) == allows);
         acls.map(|acl| command("remove", question.kind, acl)).collect::<Vec<_>>().join(" and ")
     };
+    let group = related(Relation::Decides).map(|acl| &acl.principal).find(|it| is_group(it));
+    let as_member = group.map(|it| format!(" as a member of {it}")).unwrap_or_default();
     let grant = command("add", question.kind, &wanted(question));
     let (code, cause, next_step) = match basis {
         Basis::NoAuthorizer => {
@@ -49,6 +52,15 @@ pub(super) fn findings(
                 "Allowed: the broker has no authorizer, so every client may do everything.".to_owned(),
                 "To enforce ACLs, set authorizer.class.name on every node. See docs/reference/acls.md."
                     .to_owned(),
+            )
+        }
+        Basis::SuperUser if !response.super_group.is_empty() => {
+            let group = &response.super_group;
+            evidence.insert(0, format!("super.users contains {group}"));
+            (
+                "SUPER_USER",
+                format!("Allowed: {principal} is a super user as a member of {group}, so no ACL applies."),
+                "To restrict the principal, remove it from that group.".to_owned(),
             )
         }
         Basis::SuperUser => {
@@ -62,7 +74,7 @@ pub(super) fn findings(
         }
         Basis::AllowAcl => (
             "ALLOWED_BY_ACL",
-            format!("Allowed: an ACL grants {principal} {action}."),
+            format!("Allowed: an ACL grants {principal} {action}{as_member}."),
             format!(
                 "Nothing to do. To revoke everything that the matching ACLs grant, run {}.",
                 remove(true)
@@ -82,7 +94,9 @@ pub(super) fn findings(
             let then = if matching().any(is_allow) { String::new() } else { format!(" Then run {grant}.") };
             (
                 "DENIED_BY_ACL",
-                format!("Denied: an ACL denies {principal} {action}, and no ALLOW can override it."),
+                format!(
+                    "Denied: an ACL denies {principal} {action}{as_member}, and no ALLOW can override it."
+                ),
                 format!("To lift everything that the matching ACLs deny, run {}.{then}", remove(false)),
             )
         }
@@ -103,6 +117,14 @@ pub(super) fn findings(
             )
         }
     };
+    if !response.groups.is_empty() {
+        evidence.push(format!("The groups of {principal}: {}", response.groups.join(", ")));
+    }
+    if basis == Basis::DefaultDeny && related(Relation::SameResource).any(|acl| is_group(&acl.principal)) {
+        evidence.push(
+            "The groups of another user's token are unknown here. Name them with --member-of".to_owned(),
+        );
+    }
     if response.omitted > 0 {
         evidence.push(format!("Further related ACLs: {}. `ottla acls list` shows all", response.omitted));
     }
@@ -141,7 +163,7 @@ fn wanted(question: &AccessQuestion) -> RelatedAcl {
         relation: Relation::Decides as i8,
         resource_name: question.name.clone(),
         pattern_type: PatternType::Literal as i8,
-        principal: question.principal.clone(),
+        principal: question.principal.to_string(),
         host: question.host.map_or_else(|| "*".to_owned(), |host| host.to_string()),
         operation: question.operation as i8,
         permission_type: Permission::Allow as i8,
@@ -168,7 +190,7 @@ fn how_it_matches(question: &AccessQuestion, acl: &RelatedAcl) -> impl Iterator<
         true => Some(format!("The name starts with the prefix {name}")),
         false => (*name != question.name).then(|| "The wildcard * matches every name".to_owned()),
     };
-    let by_principal = (acl.principal != question.principal)
+    let by_principal = (acl.principal != **question.principal.text() && !is_group(&acl.principal))
         .then(|| "The wildcard User:* matches every principal".to_owned());
     let by_operation = (acl.operation != question.operation as i8)
         .then(|| format!("{} implies {operation}", OPERATIONS.name(acl.operation)));

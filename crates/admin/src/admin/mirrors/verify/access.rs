@@ -7,8 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::report::{AclIssue, Finding, FindingKind};
 use super::site::Site;
 use crate::admin::acls::{self, Acl, supported_operations};
+use crate::admin::user_groups::{self, UserGroups};
 use crate::admin::{AdminError, Target};
+use crate::schema::api::DescribeAclsResponse;
 use crate::schema::mirror::NameMatcher;
+use crate::security::principal::{GROUP_PREFIX, USER_PREFIX, is_collective};
 use crate::types::CollectBTree;
 
 const EVERYONE: &str = "User:*";
@@ -20,6 +23,8 @@ const DIFFERENCES_MAX: usize = 10_000;
 pub(in crate::admin::mirrors) struct AclIndex {
     literal: BTreeMap<&'static str, BTreeMap<String, Vec<Acl>>>,
     prefixed: BTreeMap<&'static str, BTreeMap<String, Vec<Acl>>>,
+    /// The listed members of each group, both with their type. A mirror does not copy the lists.
+    members: BTreeMap<String, Vec<String>>,
 }
 
 /// The host, the operation and whether it is allowed, by principal.
@@ -27,17 +32,29 @@ type Rules<'a> = BTreeMap<&'a str, BTreeSet<(&'a str, &'static str, bool)>>;
 
 impl AclIndex {
     pub(in crate::admin::mirrors) async fn read(site: &Site) -> Result<AclIndex, AdminError> {
-        let mut retry = site.retry();
+        let (mut retry, request) = (site.retry(), user_groups::with_lists(acls::request_for_all()));
         loop {
-            match Box::pin(site.call(Target::Any, 1..=3, &acls::request_for_all())).await {
-                Ok(response) => return Ok(AclIndex::new(acls::listed(response)?)),
+            match Box::pin(site.call(Target::Any, 1..=3, &request)).await {
+                Ok(response) => return AclIndex::of(response),
                 Err(error) => error.await_retry(&mut retry).await?,
             }
         }
     }
 
-    pub(in crate::admin::mirrors) fn new(acls: Vec<Acl>) -> AclIndex {
+    fn of(response: DescribeAclsResponse) -> Result<AclIndex, AdminError> {
+        let groups = user_groups::lists_of(&response)?.unwrap_or_default();
+        Ok(AclIndex::new(acls::listed(response)?, &groups))
+    }
+
+    fn new(acls: Vec<Acl>, groups: &UserGroups) -> AclIndex {
         let mut index = AclIndex::default();
+        for (user, group) in user_groups::memberships(groups) {
+            index
+                .members
+                .entry(format!("{GROUP_PREFIX}{group}"))
+                .or_default()
+                .push(format!("{USER_PREFIX}{user}"));
+        }
         for acl in acls {
             let (patterns, name) = match (acl.pattern.pattern_type, acl.pattern.name.as_str()) {
                 ("PREFIXED", prefix) => (&mut index.prefixed, prefix),
@@ -66,6 +83,10 @@ impl AclIndex {
         principals.into_iter().filter(gains).map(str::to_owned).collect()
     }
 
+    fn lists(&self, group: &str, user: &str) -> bool {
+        self.members.get(group).is_some_and(|users| users.iter().any(|it| it == user))
+    }
+
     fn literal_names(&self, kind: &str) -> impl Iterator<Item = &String> {
         self.literal.get(kind).into_iter().flat_map(BTreeMap::keys)
     }
@@ -82,11 +103,13 @@ impl AclIndex {
     fn rules(&self, kind: &str, name: &str) -> Rules<'_> {
         let mut rules = Rules::new();
         for it in self.covering(kind, name) {
-            rules.entry(&it.principal).or_default().insert((
-                &it.host,
-                it.operation,
-                it.permission == "ALLOW",
-            ));
+            for principal in self.members.get(&it.principal).into_iter().flatten().chain([&it.principal]) {
+                rules.entry(principal).or_default().insert((
+                    &it.host,
+                    it.operation,
+                    it.permission == "ALLOW",
+                ));
+            }
         }
         rules
     }
@@ -176,7 +199,7 @@ pub(in crate::admin::mirrors) fn differences(
         }
         let principals: BTreeSet<&str> = rules.iter().flat_map(BTreeMap::keys).copied().collect_btree();
         let is_user = |it: &&str| {
-            kind != "TRANSACTIONAL_ID" || *it == EVERYONE || users.contains(it) || users.contains(EVERYONE)
+            kind != "TRANSACTIONAL_ID" || is_collective(it) || users.contains(it) || users.contains(EVERYONE)
         };
         // A mirror may have narrowed a pattern to the groups that exist.
         let only_wider = only_wider || (kind == "GROUP" && future_groups.contains(name));
@@ -213,15 +236,20 @@ fn compare(
             if !only.is_empty() {
                 let from = if *host == "*" { String::new() } else { format!(" from host {host}") };
                 let place = if issue == AclIssue::Wider {
-                    let is_relevant = |it: &Acl| {
-                        [principal, EVERYONE].contains(&it.principal.as_str())
+                    let is_relevant = |index: &AclIndex, it: &Acl| {
+                        ([principal, EVERYONE].contains(&it.principal.as_str())
+                            || index.lists(&it.principal, principal))
                             && [*host, "*"].contains(&it.host.as_str())
                             && (it.operation == "ALL" || only.contains(&it.operation))
                     };
                     let cause = cause(both, kind, name, &is_relevant).unwrap_or_default();
                     format!("here, but not at the source{cause}")
                 } else {
-                    "at the source, but not here".to_owned()
+                    let [source, local] = both;
+                    let mut groups = source.covering(kind, name).into_iter().map(|it| &it.principal);
+                    let group = groups.find(|it| source.lists(it, principal) && !local.lists(it, principal));
+                    let hint = group.map(|it| format!(" (only the source lists it in {it})"));
+                    format!("at the source, but not here{}", hint.unwrap_or_default())
                 };
                 let kind = kind.to_ascii_lowercase().replace('_', " ");
                 lines.push((
@@ -239,14 +267,14 @@ fn cause(
     [source, local]: [&AclIndex; 2],
     kind: &str,
     name: &str,
-    is_relevant: &dyn Fn(&Acl) -> bool,
+    is_relevant: &dyn Fn(&AclIndex, &Acl) -> bool,
 ) -> Option<String> {
     [(source, "DENY", "ACL at the source"), (local, "ALLOW", "local ACL")].into_iter().find_map(
         |(index, permission, label)| {
             let acl = index
                 .covering(kind, name)
                 .into_iter()
-                .find(|it| it.permission == permission && is_relevant(it))?;
+                .find(|it| it.permission == permission && is_relevant(index, it))?;
             let Acl { principal, operation, pattern, .. } = acl;
             Some(format!(
                 " ({label}: {principal} {permission} {operation} {} {})",
@@ -274,7 +302,7 @@ mod tests {
             operation: "READ",
             permission: if word.starts_with('+') { "ALLOW" } else { "DENY" },
         };
-        AclIndex::new(words.split_whitespace().map(acl).collect())
+        AclIndex::new(words.split_whitespace().map(acl).collect(), &UserGroups::new())
     }
 
     fn messages(source: &str, local: &str, only_wider: bool) -> Vec<String> {

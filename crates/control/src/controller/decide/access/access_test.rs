@@ -19,6 +19,7 @@ use crate::metadata::quotas::QuotaEntity;
 use crate::metadata::scram::{SHA_256, SHA_512};
 use crate::metadata::test_image::image_of;
 use crate::metadata::versions::{CIDR_ACLS, DELEGATION_TOKENS, METADATA_VERSION_MAX, SCRAM_CREDENTIALS};
+use crate::schema::messages::user_groups::MembershipChange;
 use crate::schema::metadata::FeatureLevelRecord;
 use crate::security::acl::{Operation, PatternType, Permission, ResourceType};
 use crate::types::ErrorCode::{
@@ -38,6 +39,7 @@ struct Controller {
     now_ms: Ms,
     /// The number of records of the last decision.
     written: usize,
+    has_old_node: bool,
 }
 
 impl Controller {
@@ -47,7 +49,7 @@ impl Controller {
 
     fn at(feature_level: i16) -> Controller {
         let image = image_of(&[FeatureLevelRecord { name: "metadata.version".into(), feature_level }.into()]);
-        Controller { image, rng: Rng::new(1), now_ms: 0, written: 0 }
+        Controller { image, rng: Rng::new(1), now_ms: 0, written: 0, has_old_node: false }
     }
 
     fn run<T>(
@@ -61,8 +63,10 @@ impl Controller {
             now_ms: self.now_ms,
             rng: &mut self.rng,
             entropy,
+            groups_unsupported: self.has_old_node.then(|| ErrorCode::UnsupportedVersion.into()),
         };
-        let decision = decide(&mut facts).map_err(|error| error.code)?;
+        let mut decision = decide(&mut facts).map_err(|error| error.code)?;
+        decision.records = user_groups::with_level(&self.image, decision.records);
         self.written = decision.records.len();
         for record in &decision.records {
             self.image.apply(record, &mut MetadataDelta::default()).unwrap();
@@ -289,7 +293,7 @@ fn scram_alterations_fail_per_user() {
 
 fn new_token(max_lifetime_ms: Ms) -> NewToken {
     let (owner, requester) = ("User:owner".into(), "User:requester".into());
-    NewToken { owner, requester, renewers: vec!["User:renewer".into()], max_lifetime_ms }
+    NewToken { owner, requester, renewers: vec!["User:renewer".into()], max_lifetime_ms, groups: Vec::new() }
 }
 
 #[test]
@@ -362,4 +366,85 @@ fn records_need_a_metadata_version_that_has_them() {
             Controller::at(DELEGATION_TOKENS - below).run(|facts| tokens::create(facts, new_token(-1)));
         assert_eq!(created.err().unwrap_or(OK), expected);
     }
+}
+
+fn membership(user: &str, group: &str, is_member: bool) -> MembershipChange {
+    MembershipChange { user: user.to_owned(), group: group.to_owned(), is_member }
+}
+
+fn group_acl() -> Acl {
+    Acl { principal: "Group:ops".into(), ..acl("orders", LITERAL) }
+}
+
+fn group_token() -> NewToken {
+    NewToken { groups: vec!["Group:ops".into()], ..new_token(-1) }
+}
+
+#[test]
+fn the_feature_level_of_groups_is_raised_by_each_use_and_lowered_after_the_last() {
+    for last in 0..3 {
+        let mut controller = Controller::new();
+        for step in (0..3).map(|it| (last + it) % 3) {
+            match step {
+                0 => assert_eq!(controller.create_acls(&[group_acl()]), [OK]),
+                1 => assert_eq!(
+                    controller.run(|it| user_groups::alter(it, &[membership("a", "ops", true)], false)),
+                    Ok(1)
+                ),
+                _ => drop(controller.run(|it| tokens::create(it, group_token())).unwrap()),
+            }
+            assert!(controller.image.uses_user_groups());
+        }
+        for step in (1..=3).map(|it| (last + it) % 3) {
+            assert!(controller.image.uses_user_groups());
+            match step {
+                0 => drop(controller.run(|it| acls::delete(it, &[filter(None, LITERAL)])).unwrap()),
+                1 => assert_eq!(
+                    controller.run(|it| user_groups::alter(it, &[membership("a", "ops", false)], false)),
+                    Ok(1)
+                ),
+                _ => {
+                    controller.now_ms += 8 * DAY;
+                    assert_eq!(controller.run(|it| tokens::remove_expired(it)), Ok(1));
+                }
+            }
+        }
+        assert!(!controller.image.uses_user_groups() && controller.image.memberships().next().is_none());
+    }
+}
+
+#[test]
+fn a_node_of_an_earlier_release_prevents_every_use_of_groups() {
+    let mut controller = Controller { has_old_node: true, ..Controller::new() };
+    let unsupported = ErrorCode::UnsupportedVersion;
+    assert_eq!(controller.create_acls(&[group_acl(), acl("orders", LITERAL)]), [unsupported, OK]);
+    assert_eq!(
+        controller.run(|it| user_groups::alter(it, &[membership("a", "ops", true)], false)),
+        Err(unsupported)
+    );
+    assert_eq!(controller.run(|it| tokens::create(it, group_token())).err(), Some(unsupported));
+    assert!(!controller.image.uses_user_groups());
+}
+
+#[test]
+fn an_invalid_or_oversized_change_of_the_lists_changes_nothing() {
+    let mut controller = Controller::new();
+    let mut alter =
+        |changes: &[MembershipChange]| controller.run(|it| user_groups::alter(it, changes, false));
+    let long = "g".repeat(1025);
+    for (user, group) in
+        [("", "g"), ("a", " g"), ("a\n", "g"), ("*", "g"), ("User:a", "g"), ("a", "Group:g"), ("a", &long)]
+    {
+        assert_eq!(
+            alter(&[membership("b", "g", true), membership(user, group, true)]),
+            Err(ErrorCode::InvalidRequest)
+        );
+    }
+    let many = Vec::from_iter((0..1001).map(|it| membership("a", &it.to_string(), true)));
+    assert_eq!(alter(&many), Err(ErrorCode::PolicyViolation));
+    assert_eq!(alter(&[membership("CN=a,O=b", "/x;<y>", true), membership("b", "g", false)]), Ok(1));
+    assert_eq!(
+        controller.image.user_groups(),
+        [("/x;<y>".to_owned(), ["CN=a,O=b".to_owned()].into())].into()
+    );
 }

@@ -15,6 +15,7 @@ use crate::schema::metadata::{AccessControlEntryRecord, RemoveAccessControlEntry
 use crate::security::acl::{
     HostKind, Operation, PatternType, Permission, Resource, ResourceType, check_host,
 };
+use crate::security::principal::is_group;
 use crate::types::ErrorCode;
 
 /// How many ACLs the filters of one DeleteAcls may examine together. The controller serves no heartbeat meanwhile.
@@ -36,7 +37,10 @@ pub fn create(
     let metadata_version = facts.image.features().metadata_version();
     let (mut records, mut results, mut created) = (Vec::new(), Vec::new(), BTreeSet::new());
     for acl in acls {
-        let result = validate(acl, metadata_version);
+        let mut result = validate(acl, metadata_version);
+        if is_group(&acl.principal) && !facts.image.acls().contains(acl) {
+            result = result.and_then(|()| facts.check_groups_supported());
+        }
         if result.is_ok() && !facts.image.acls().contains(acl) && created.insert(acl) {
             records.push(record(facts.rng.kafka_uuid(), acl).into());
         }

@@ -1,4 +1,4 @@
-//! Decisions about ACLs, client quotas, SCRAM credentials and delegation tokens (pure).
+//! Decisions about ACLs, groups of users, client quotas, SCRAM credentials and delegation tokens (pure).
 //!
 //! The API handler has authorized the request. Each decision validates it against the controller's working copy of the image and
 //! returns the records to commit with a reply of its own type.
@@ -8,6 +8,7 @@ pub mod acls;
 pub mod quotas;
 pub mod scram;
 pub mod tokens;
+pub mod user_groups;
 
 use crate::config::Layers;
 use crate::controller::command::ApiError;
@@ -30,6 +31,14 @@ pub struct AccessFacts<'a> {
     pub(crate) rng: &'a mut Rng,
     /// Unpredictable bytes that no other decision gets.
     pub(crate) entropy: [u8; 16],
+    /// The result of [`user_groups::unsupported`].
+    pub(crate) groups_unsupported: Option<ApiError>,
+}
+
+impl AccessFacts<'_> {
+    fn check_groups_supported(&self) -> Result<(), ApiError> {
+        self.groups_unsupported.clone().map_or(Ok(()), Err)
+    }
 }
 
 /// The records to commit, and the reply to return once they are committed.

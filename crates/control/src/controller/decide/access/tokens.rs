@@ -8,6 +8,7 @@ use super::{AccessDecision, AccessFacts, check_length};
 use crate::controller::command::ApiError;
 use crate::metadata::MetadataImage;
 use crate::metadata::tokens::Token;
+use crate::metadata::user_groups::{membership_record, token_resource};
 use crate::metadata::versions::DELEGATION_TOKENS;
 use crate::schema::metadata::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
 use crate::types::{ErrorCode, Ms, uuid_to_base64};
@@ -19,7 +20,7 @@ const REQUESTER_BYTES_MAX: usize = 16 << 20;
 const TOKEN_OVERHEAD: usize = 128;
 /// The memory of a principal besides its text.
 const PRINCIPAL_OVERHEAD: usize = 32;
-/// The number of expired tokens that one metadata batch removes.
+/// The records with which one metadata batch removes expired tokens.
 const REMOVALS_MAX: usize = 1000;
 
 /// A token to create. Principals have the `Type:name` form.
@@ -29,6 +30,8 @@ pub struct NewToken {
     pub renewers: Vec<Arc<str>>,
     /// Zero or less means `delegation.token.max.lifetime.ms`.
     pub max_lifetime_ms: Ms,
+    /// The owner's claimed groups, as `Group:name`. Without them the token would escape a DENY for one of them.
+    pub groups: Vec<Arc<str>>,
 }
 
 /// Fails if the cluster's `metadata.version` has no token records.
@@ -42,13 +45,17 @@ pub fn check_supported(image: &MetadataImage) -> Result<(), ApiError> {
 /// Returns the new token and its id.
 pub fn create(facts: &AccessFacts<'_>, new: NewToken) -> Result<AccessDecision<(String, Token)>, ApiError> {
     check_supported(facts.image)?;
-    let NewToken { owner, requester, renewers, max_lifetime_ms } = new;
+    let NewToken { owner, requester, renewers, max_lifetime_ms, groups } = new;
+    if !groups.is_empty() {
+        facts.check_groups_supported()?;
+    }
     let max_timestamp = deadline(facts, "delegation.token.max.lifetime.ms", max_lifetime_ms);
     let expires = deadline(facts, "delegation.token.expiry.time.ms", 0).min(max_timestamp);
     let token = Token { owner, requester, renewers, issued: facts.now_ms, max_timestamp, expires };
     principals(&token).try_for_each(|principal| check_length("principal", principal))?;
     let held = facts.image.tokens().iter().filter(|(_, other)| other.requester == token.requester);
-    if held.map(|(_, other)| size(other)).sum::<usize>() + size(&token) > REQUESTER_BYTES_MAX {
+    let held_bytes: usize = held.map(|(id, other)| size(other, facts.image.token_groups(id))).sum();
+    if held_bytes + size(&token, groups.iter()) > REQUESTER_BYTES_MAX {
         let message =
             format!("The delegation tokens of one requester must not exceed {REQUESTER_BYTES_MAX} bytes");
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
@@ -57,7 +64,11 @@ pub fn create(facts: &AccessFacts<'_>, new: NewToken) -> Result<AccessDecision<(
     // Command lines would take an id that starts with a dash for an option.
     bytes[0] &= 0x7f;
     let id = uuid_to_base64(uuid::Builder::from_random_bytes(bytes).into_uuid());
-    AccessDecision::new(vec![record(&id, &token, expires)], (id, token))
+    // The groups come first, so that no image has the token without them.
+    let member = token_resource(&id);
+    let mut records = Vec::from_iter(groups.iter().map(|it| membership_record(&member, it, true)));
+    records.push(record(&id, &token, expires));
+    AccessDecision::new(records, (id, token))
 }
 
 /// Returns the new expiry. A period of zero or less means `delegation.token.expiry.time.ms`, which is also its upper bound.
@@ -86,7 +97,7 @@ pub fn expire(
     let token = facts.image.tokens().get(id).ok_or(ErrorCode::DelegationTokenNotFound)?;
     check_may_renew(token, caller)?;
     if period_ms < 0 {
-        return AccessDecision::new(vec![removal(id)], facts.now_ms);
+        return AccessDecision::new(removal(facts.image, id), facts.now_ms);
     }
     if is_expired(token, facts.now_ms) {
         return Err(ErrorCode::DelegationTokenExpired.into());
@@ -98,8 +109,15 @@ pub fn expire(
 /// Removes a batch of expired tokens and returns their number.
 pub(crate) fn remove_expired(facts: &AccessFacts<'_>) -> Result<AccessDecision<usize>, ApiError> {
     let expired = facts.image.tokens().iter().filter(|(_, token)| is_expired(token, facts.now_ms));
-    let records: Vec<MetadataRecord> = expired.take(REMOVALS_MAX).map(|(id, _)| removal(id)).collect();
-    let count = records.len();
+    let (mut records, mut count) = (Vec::new(), 0);
+    for (id, _) in expired {
+        let removed = removal(facts.image, id);
+        if count > 0 && records.len() + removed.len() > REMOVALS_MAX {
+            break;
+        }
+        records.extend(removed);
+        count += 1;
+    }
     AccessDecision::new(records, count)
 }
 
@@ -124,8 +142,9 @@ fn check_may_renew(token: &Token, caller: &str) -> Result<(), ErrorCode> {
     if may_renew { Ok(()) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) }
 }
 
-fn size(token: &Token) -> usize {
-    TOKEN_OVERHEAD + principals(token).map(|principal| PRINCIPAL_OVERHEAD + principal.len()).sum::<usize>()
+fn size<'a>(token: &'a Token, groups: impl Iterator<Item = &'a Arc<str>>) -> usize {
+    TOKEN_OVERHEAD
+        + principals(token).chain(groups).map(|principal| PRINCIPAL_OVERHEAD + principal.len()).sum::<usize>()
 }
 
 fn record(id: &str, token: &Token, expires: Ms) -> MetadataRecord {
@@ -141,6 +160,8 @@ fn record(id: &str, token: &Token, expires: Ms) -> MetadataRecord {
     record.into()
 }
 
-fn removal(id: &str) -> MetadataRecord {
-    RemoveDelegationTokenRecord { token_id: id.to_owned() }.into()
+fn removal(image: &MetadataImage, id: &str) -> Vec<MetadataRecord> {
+    let (member, token) = (token_resource(id), RemoveDelegationTokenRecord { token_id: id.to_owned() });
+    let groups = image.token_groups(id).map(|it| membership_record(&member, it, false));
+    std::iter::once(token.into()).chain(groups).collect()
 }

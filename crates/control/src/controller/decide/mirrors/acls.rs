@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use super::batch::{Batch, ItemResult, REASON_BYTES_MAX};
 use super::reason;
 use crate::controller::decide::Facts;
-use crate::controller::decide::access::acls;
+use crate::controller::decide::access::{acls, user_groups};
 use crate::metadata::acls::Acl;
 use crate::metadata::mirrors::MirrorKey;
 use crate::schema::metadata::RemoveAccessControlEntryRecord;
 use crate::schema::mirror::{Mirror, SourceAcl};
 use crate::security::acl::Permission;
 use crate::security::authorizer::StandardAcl;
+use crate::security::principal::is_group;
 use crate::telemetry::text::shortened;
 use crate::types::Rng;
 
@@ -48,7 +49,7 @@ pub(super) fn sync(
             let Some(id) = owned.remove(&acl) else { return Ok(Vec::new()) };
             let mut records = MirrorKey::Acl(&mirror.name, id).remove(facts.image);
             records.push(RemoveAccessControlEntryRecord { id }.into());
-            Ok(records)
+            Ok(user_groups::with_level(facts.image, records))
         });
     }
 }
@@ -58,8 +59,11 @@ fn create(facts: &Facts<'_>, mirror: &Mirror, acl: &Acl, rng: &mut Rng) -> ItemR
         return Ok(Vec::new());
     }
     acls::validate(acl, facts.image.features().metadata_version()).map_err(reason)?;
+    if let Some(error) = is_group(&acl.principal).then(|| user_groups::unsupported(facts)).flatten() {
+        return Err(reason(error));
+    }
     let id = rng.kafka_uuid();
     let mut records = MirrorKey::Acl(&mirror.name, id).store(facts.image, "true");
     records.push(acls::record(id, acl).into());
-    Ok(records)
+    Ok(user_groups::with_level(facts.image, records))
 }

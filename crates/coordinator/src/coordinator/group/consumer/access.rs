@@ -14,9 +14,10 @@ use std::sync::Arc;
 use super::state::ConsumerGroup;
 use crate::coordinator::group::classic::MemberId;
 use crate::coordinator::group::state::GroupId;
+use crate::security::Principal;
 
 /// The inputs of an ACL decision that belong to the client: its principal and its address.
-type Client = (Arc<str>, IpAddr);
+type Client = (Principal, IpAddr);
 
 /// It only reads, so a panic leaves nothing half changed, and the shard's public state types stay unwind safe.
 type MayDescribe = Box<dyn Fn(&str) -> bool + Send + Sync>;

@@ -19,6 +19,7 @@ use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env, Seeds, Tasks};
 use crate::metadata::MetadataImage;
 use crate::security::Principal;
+use crate::security::principal::GROUP_PREFIX;
 use crate::security::sasl::mechanism::{
     AuthenticationError, ServerExchange, ServerMechanism, ServerStep, quoted,
 };
@@ -225,7 +226,13 @@ impl Shared {
 
     async fn token_account(&self, first: &ClientFirst<'_>) -> Result<Account, &'static str> {
         let key = self.token_key.as_ref().ok_or("delegation.token.secret.key is not set")?;
-        let token = self.image.load().tokens().get(&first.user).cloned().ok_or("unknown token id")?;
+        let (token, mut principal) = {
+            let image = self.image.load();
+            let token = image.tokens().get(&first.user).cloned().ok_or("unknown token id")?;
+            let groups = image.token_groups(&first.user).filter_map(|it| it.strip_prefix(GROUP_PREFIX));
+            let principal = Principal::new(Arc::clone(&token.owner)).with_claimed_groups(groups);
+            (token, principal.map_err(|_| "the token has too many groups")?)
+        };
         // The controller removes expired tokens only at intervals.
         let expires_at = token.expires.min(token.max_timestamp);
         if expires_at < self.clock.now() {
@@ -239,7 +246,6 @@ impl Shared {
             async { derived.await.ok_or("the node is shutting down") }
         };
         let keys = self.cache_entry(&first.user).get_or_try_init(derive).await?.clone();
-        let mut principal = Principal::new(Arc::clone(&token.owner));
         principal.is_token_authenticated = true;
         Ok(Account {
             stored_key: keys.stored_key,

@@ -100,7 +100,7 @@ pub(super) async fn new(cx: &Context) -> Outcome<Reply> {
             Field::text("principal", "Principal")
                 .required()
                 .placeholder("User:alice")
-                .hint("`User:*` matches every user."),
+                .hint("`User:*` matches every user, and `Group:NAME` the members of a group."),
         )
         .field(Field::choice("permission", "Permission", &["ALLOW", "DENY"]))
         .field(Field::choice("operation", "Operation", &OPERATIONS.concrete()).value("READ"))

@@ -127,7 +127,8 @@ fn access_card(cx: &Context) -> Card {
         .field(Field::text("principal", "Principal").value(&cx.session.principal).required())
         .field(Field::choice("operation", "Operation", &operations))
         .field(Field::text("resource", "Resource").placeholder("topic:orders").required())
-        .field(Field::text("host", "Client address").placeholder("Optional"));
+        .field(Field::text("host", "Client address").placeholder("Optional"))
+        .field(Field::text("member_of", "Group of the token").placeholder("Optional"));
     let note = "A resource is `topic:NAME`, `group:NAME`, `transactional-id:NAME` or `cluster`.";
     Card::new("Which ACL decides?").note(note).with(&form)
 }
@@ -143,7 +144,8 @@ pub(super) async fn access(cx: &Context) -> Outcome<Reply> {
             cx.text("operation"),
             cx.text("resource"),
             cx.fields.get("host"),
-        )?;
+        )?
+        .with_claimed_groups(cx.fields.get("member_of").filter(|it| !it.is_empty()))?;
         explain_access(&cx.client, &question).await
     };
     Ok(with_findings(cx, page, explanation.await.needs("Describe", Resource::Cluster)))

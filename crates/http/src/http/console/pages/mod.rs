@@ -34,6 +34,7 @@ mod text;
 mod topic;
 mod topics;
 mod transactions;
+mod user_groups;
 mod users;
 mod view;
 

@@ -5,7 +5,7 @@ use super::failure::Outcome;
 use super::{
     Reply, acls, balance, clients, delete_records, deleted_topics, explain, group, group_reset, groups,
     mirrors, overview, produce, quotas, records, runbook, setting_change, settings, topic, topics,
-    transactions, users,
+    transactions, user_groups, users,
 };
 
 type Handler = fn(&Context) -> Pending<'_, Outcome<Reply>>;
@@ -78,6 +78,9 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/users", users::list),
     route!("/users/edit", users::edit, users::save),
     route!("/users/delete", users::delete_form, users::delete),
+    route!("/users/groups", user_groups::list),
+    route!("/users/groups/join", user_groups::join_form, user_groups::join),
+    route!("/users/groups/leave", user_groups::leave_form, user_groups::leave),
     route!("/quotas", quotas::list),
     route!("/quotas/new", quotas::new, quotas::create),
     route!("/quotas/edit", quotas::edit, quotas::save),

@@ -32,7 +32,11 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         ]);
     }
     let card = Card::default().with(&Form::search(cx, "User name")).with(&table);
-    Ok(Page::new("Users").action(Span::primary("Add user", Url::new("/users/edit"))).with(&card).into())
+    Ok(Page::new("Users")
+        .action(Span::link("Groups", Url::new("/users/groups")))
+        .action(Span::primary("Add user", Url::new("/users/edit")))
+        .with(&card)
+        .into())
 }
 
 fn subpage(title: &str) -> Page {
