@@ -14,7 +14,7 @@ import pytest
 from rig import places
 from rig.admin import create_topics
 from rig.bulk import BulkLoad, Workload, table
-from rig.cli import cli, replicas, result
+from rig.cli import cli, command, replicas, result
 from rig.cluster import Cluster
 from rig.links import Links
 from rig.load import Load, check, fill
@@ -225,3 +225,25 @@ def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unu
         cli(new, line)
     until("the broker has the last change", lambda: "guests" not in cli(old, "users groups").stdout)
     restart_as(released)
+
+
+def test_a_topic_policy_waits_for_the_upgrade_and_survives_a_rollback(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    cluster = ends(Cluster("mixed-policy", nodes=2, controllers=1))
+    controller, broker = cluster.nodes
+    setting = "configs set --broker-defaults topic.policy.max.partitions=1"
+
+    def run_controller_as(program: Path) -> None:
+        cluster.stop()
+        controller.program = program
+        cluster.start()
+
+    controller.program = released
+    cluster.start()
+    assert "every node must be upgraded first" in cli(broker, setting, status=1).stderr
+    run_controller_as(places.OTTLA)
+    until("the policy is accepted", lambda: subprocess.run(command(broker, setting), capture_output=True, check=False).returncode == 0)
+    run_controller_as(released)
+    create_topics(cluster, "meanwhile", partitions=2)
+    run_controller_as(places.OTTLA)
+    assert "topic.policy.max.partitions" in cli(cluster, "topics create later --partitions 2", status=1).stderr
+    assert "meanwhile" in cli(cluster, "topics check", status=3).stdout

@@ -49,6 +49,7 @@ const PURE: &[&str] = &[
     "schema_format",
     "schema_registry/state",
     "metadata",
+    "config/topic_policy",
     "balance_plan",
     "balancer/planning",
     "controller/decide",

@@ -306,6 +306,17 @@ pub(crate) struct TopicSummary<'a> {
     pub(crate) error: Option<ErrorInfo>,
 }
 
+/// `topics check`. The topic is `None` for the cluster's limit, and the rule is `None` for a topic that could not be checked.
+#[derive(Serialize)]
+pub(crate) struct PolicyViolation<'a> {
+    pub(crate) topic: Option<&'a str>,
+    pub(crate) rule: Option<&'a str>,
+    pub(crate) subject: Option<&'a str>,
+    pub(crate) value: Option<&'a str>,
+    pub(crate) allowed: Option<&'a str>,
+    pub(crate) error: Option<ErrorInfo>,
+}
+
 /// `topics list --sizes`.
 #[derive(Serialize)]
 pub(crate) struct TopicSize<'a> {

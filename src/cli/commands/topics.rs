@@ -1,6 +1,7 @@
 //! `ottla topics`.
 
 mod alter;
+mod check;
 mod deleted;
 
 use std::collections::BTreeMap;
@@ -50,6 +51,8 @@ enum Action {
         /// The topics [default: all but the internal ones]
         topics: Vec<String>,
     },
+    /// List the topics that violate the topic policy, and exit with status 3 if there are any
+    Check,
     /// Create topics
     Create(CreateArgs),
     /// Add partitions to a topic, or change its replication factor
@@ -133,6 +136,7 @@ pub(in crate::cli) async fn run(cx: &Context<'_>, args: &TopicsArgs) -> Result<(
             cx.out.listing("topics", &items, &["name", "partition_count", "replication_factor"]);
         }
         Action::Describe { topics } => describe(cx, client, topics).await?,
+        Action::Check => check::run(cx, client).await?,
         Action::Create(args) => create(cx, client, args).await?,
         Action::Alter(args) => alter::run(cx, client, args).await?,
         Action::Delete { topics, if_exists, confirmation } => {
@@ -257,8 +261,15 @@ async fn create(cx: &Context<'_>, client: &AdminClient, args: &CreateArgs) -> Re
         configs: values::settings(cx.out, &args.config)?,
     };
     let mut items = Vec::new();
+    let validated: Vec<_> =
+        args.topics.iter().filter(|_| args.dry_run).map(|it| (it.as_str(), &new)).collect();
+    let mut results = topics::validate_creation_together(client, &validated).await?;
     for name in &args.topics {
-        match topics::create(client, name, &new, args.dry_run).await.map_err(item_error) {
+        let result = match results.remove(name) {
+            Some(result) => result,
+            None => topics::create(client, name, &new, args.dry_run).await.map_err(item_error),
+        };
+        match result {
             Err(error) if args.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {}
             result => items.push(cx.out.item(json::TopicName { name }, &result)),
         }

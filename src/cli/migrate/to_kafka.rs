@@ -21,7 +21,7 @@ use crate::storage::DirSurvey;
 use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 16] = [
+const OTTLA_PREFIXES: [&str; 17] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -38,6 +38,7 @@ const OTTLA_PREFIXES: [&str; 16] = [
     "remote.storage.",
     "schema.registry.",
     "topic.deletion.",
+    "topic.policy.",
 ];
 /// The topic settings that only ottla has.
 const OTTLA_TOPIC_KEYS: [&str; 9] = [

@@ -48,6 +48,7 @@ mod settings;
 pub mod source_config;
 pub mod text;
 pub mod throttles;
+pub mod topic_policy;
 pub mod topics;
 pub mod transactions;
 pub mod user_groups;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::items::{Partition, PartitionResults, at_leaders, has_code, only};
+use super::items::{ItemResult, Partition, PartitionResults, at_leaders, has_code, only};
+use super::topic_policy::is_rejection;
 use super::{AdminClient, AdminError, KafkaError, Target};
 use crate::admin::requests::{self, ListedOffsets, OffsetQuery, RequestedPartition};
 use crate::schema::api::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
@@ -209,12 +210,7 @@ pub async fn moving_replicas_if_known(client: &AdminClient, topics: &[Topic]) ->
     listed.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-pub async fn create(
-    client: &AdminClient,
-    name: &str,
-    new: &NewTopic,
-    validate_only: bool,
-) -> Result<(), AdminError> {
+fn creatable(name: &str, new: &NewTopic) -> CreatableTopic {
     let assignments = new.assignment.iter().zip(0..).map(|(replicas, index)| {
         CreatableReplicaAssignment::default()
             .with_partition_index(index)
@@ -223,14 +219,22 @@ pub async fn create(
     let configs = new.configs.iter().map(|(key, value)| {
         CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
     });
-    let topic = CreatableTopic::default()
+    CreatableTopic::default()
         .with_name(text(name).into())
         .with_num_partitions(new.partitions.unwrap_or(-1))
         .with_replication_factor(new.replication_factor.unwrap_or(-1))
         .with_assignments(assignments.collect())
-        .with_configs(configs.collect());
+        .with_configs(configs.collect())
+}
+
+pub async fn create(
+    client: &AdminClient,
+    name: &str,
+    new: &NewTopic,
+    validate_only: bool,
+) -> Result<(), AdminError> {
     let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic])
+        .with_topics(vec![creatable(name, new)])
         .with_timeout_ms(client.timeout_ms())
         .with_validate_only(validate_only);
     let result = only(client.call(Target::Any, 4..=7, &request).await?.topics)?;
@@ -257,6 +261,71 @@ pub async fn add_partitions(
         .with_validate_only(validate_only);
     let result = only(client.call(Target::Any, 0..=3, &request).await?.results)?;
     Ok(KafkaError::check(result.error_code, result.error_message.as_deref())?)
+}
+
+/// Validates several new topics in one request, in which they share the topic policy's limit on the cluster's partitions. The caller
+/// validates only the topics without a result alone, because a validation counts against the mutation quota.
+pub async fn validate_creation_together(
+    client: &AdminClient,
+    topics: &[(&str, &NewTopic)],
+) -> Result<BTreeMap<String, ItemResult<()>>, AdminError> {
+    let records = |new: &NewTopic| {
+        1 + new.configs.len() + new.assignment.len().max(new.partitions.unwrap_or(1).unsigned_abs() as usize)
+    };
+    let Some(topics) = first_batch(topics, |it| records(it.1)) else { return Ok(BTreeMap::new()) };
+    let request = CreateTopicsRequest::default()
+        .with_topics(topics.iter().map(|(name, new)| creatable(name, new)).collect())
+        .with_timeout_ms(client.timeout_ms())
+        .with_validate_only(true);
+    let results = client.call(Target::Any, 4..=7, &request).await?.topics;
+    Ok(results
+        .iter()
+        .filter_map(|it| conclusive(&it.name, it.error_code, it.error_message.as_deref()))
+        .collect_btree())
+}
+
+/// [`validate_creation_together`] for the new partition counts of existing topics.
+pub(super) async fn validate_growth_together(
+    client: &AdminClient,
+    topics: &[(&str, i32)],
+) -> Result<BTreeMap<String, ItemResult<()>>, AdminError> {
+    let Some(topics) = first_batch(topics, |it| it.1.unsigned_abs() as usize) else {
+        return Ok(BTreeMap::new());
+    };
+    let grown = topics.iter().map(|(name, count)| {
+        CreatePartitionsTopic::default()
+            .with_name(text(name).into())
+            .with_count(*count)
+            .with_assignments(None)
+    });
+    let request = CreatePartitionsRequest::default()
+        .with_topics(grown.collect())
+        .with_timeout_ms(client.timeout_ms())
+        .with_validate_only(true);
+    let results = client.call(Target::Any, 0..=3, &request).await?.results;
+    Ok(results
+        .iter()
+        .filter_map(|it| conclusive(&it.name, it.error_code, it.error_message.as_deref()))
+        .collect_btree())
+}
+
+/// The first items, as far as a controller accepts their metadata records in one request. `None` unless those are several.
+fn first_batch<T>(items: &[T], records: impl Fn(&T) -> usize) -> Option<&[T]> {
+    const RECORDS_MAX: usize = 10_000;
+    let mut total = 0_usize;
+    let fitting = items.iter().take_while(|it| {
+        total = total.saturating_add(records(it));
+        total <= RECORDS_MAX
+    });
+    Some(&items[..fitting.count()]).filter(|batch| batch.len() > 1)
+}
+
+/// Drops the errors that the size of a request or a duplicate in it may have caused.
+fn conclusive(name: &str, code: i16, message: Option<&str>) -> Option<(String, ItemResult<()>)> {
+    match KafkaError::check(code, message) {
+        Err(error) if !is_rejection(&error) && !error.code.is_denial() => None,
+        result => Some((name.to_owned(), result)),
+    }
 }
 
 pub async fn delete(client: &AdminClient, name: &str) -> Result<(), AdminError> {

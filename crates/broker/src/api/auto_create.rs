@@ -12,7 +12,7 @@ use super::forwarding::forward_part;
 use super::internal_topics::is_internal;
 use super::mutation_quota::charge_auto_creation;
 use crate::config::remote_storage::metadata_topic_setting;
-use crate::config::{BrokerConfig, Layers};
+use crate::config::{BrokerConfig, Layers, topic_policy};
 use crate::controller::command::{ApiError, Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
 use crate::controller::remote::topics::{create_reply, create_request};
@@ -38,18 +38,27 @@ pub async fn auto_create<'a>(cx: &RequestContext, names: impl Iterator<Item = &'
 }
 
 /// [`auto_create`] as the client's principal. The caller has authorized the creation; a remote controller does so again.
-pub(super) async fn auto_create_for_client<'a>(cx: &RequestContext, names: impl Iterator<Item = &'a str>) {
-    create_missing(cx, true, names).await;
+/// Returns the names that the topic policy rejects.
+pub(super) async fn auto_create_for_client<'a>(
+    cx: &RequestContext,
+    names: impl Iterator<Item = &'a str>,
+) -> BTreeSet<String> {
+    create_missing(cx, true, names).await
 }
 
-async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: impl Iterator<Item = &'a str>) {
+async fn create_missing<'a>(
+    cx: &RequestContext,
+    is_for_client: bool,
+    names: impl Iterator<Item = &'a str>,
+) -> BTreeSet<String> {
+    let mut rejected = BTreeSet::new();
     let missing: BTreeSet<&str> = {
         let image = cx.broker.image();
         let missing = names.filter(|name| image.topics().get(name).is_none() && invalid_name(name).is_none());
         missing.filter(|name| !is_left_to_mirror(cx, &image, name)).collect_btree()
     };
     if missing.is_empty() {
-        return;
+        return rejected;
     }
     let layers = cx.broker.layers.load_full();
     let topics = missing.iter().map(|name| new_topic(&cx.broker.config, &layers, name)).collect();
@@ -65,6 +74,9 @@ async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: imp
                     Err(_) if is_internal(&name) => cx.broker.unmade_topics.record_failure(&name),
                     Err(error) if error.code == ErrorCode::InvalidReplicationFactor => {
                         cx.broker.unmade_topics.record_failure(ANY_TOPIC)
+                    }
+                    Err(error) if is_policy_rejection(error) => {
+                        rejected.insert(name.clone());
                     }
                     _ => {}
                 }
@@ -89,6 +101,11 @@ async fn create_missing<'a>(cx: &RequestContext, is_for_client: bool, names: imp
         }
         Err(_said_a_moment_ago) => {}
     }
+    rejected
+}
+
+pub(super) fn is_policy_rejection(error: &ApiError) -> bool {
+    error.code == ErrorCode::PolicyViolation && error.message.as_deref().is_some_and(topic_policy::is_verdict)
 }
 
 /// A client may ask for a source topic before its mirror has found it. A local topic of that name would prevent the copy.

@@ -11,10 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use super::planning::{Facts, Loads, Planner, Settings};
 use super::{Balancer, PendingQuery, commit_here};
 use crate::admin::rack_loss;
+use crate::controller::decide::topic_policy::check_goals;
 use crate::env::clock::at_or_never;
 use crate::metadata::MetadataImage;
 use crate::schema::balance::{
-    BalanceCommand, BalanceCommandResult, BalanceMode, BalanceQuery, BalanceStatus, RoundSteps,
+    BalanceCommand, BalanceCommandResult, BalanceMode, BalanceQuery, BalanceStatus, Objective, RoundSteps,
 };
 use crate::schema::messages::balance::{
     AlterBalanceRequest, BalanceResponse, CollectLoadRequest, CollectLoadResponse,
@@ -162,16 +163,19 @@ impl<'a> Rounds<'a> {
         let (image, now, wall_clock) =
             (Arc::clone(&self.balancer.images.borrow()), self.now(), self.balancer.env.clock.now());
         let (began, id, metadata_offset) = (Instant::now(), node.id, image.offset());
-        let planned_with = settings.clone();
+        let (planned_with, layers) = (settings.clone(), node.layers.load_full());
         let plan = move || {
             let loads = Loads::new(responses.into_iter().flatten());
             let facts = Facts::new(&image, &loads, planned_with, &old_nodes, now);
             let (steps, status) = planner.round(&facts);
             let status = BalanceStatus { planner: id, measured_at: wall_clock, ..status };
+            let preview = |objectives: &[Objective]| {
+                check_goals(&image, &layers, objectives).and_then(|()| planner.preview(&facts, objectives))
+            };
             if let Some((query, response)) = query {
                 drop(response.send(match query {
                     BalanceQuery::Status { .. } => BalanceResponse::ok(&status),
-                    BalanceQuery::Preview { objectives } => match planner.preview(&facts, &objectives) {
+                    BalanceQuery::Preview { objectives } => match preview(&objectives) {
                         Ok(preview) => BalanceResponse::ok(&preview),
                         Err(error) => {
                             BalanceResponse::error(error.code, error.message.as_deref().unwrap_or_default())

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::broker::security_check;
 use super::layers::{Layers, Props};
 use super::property::{ConfigError, Kind, Property, Update, Value, one_line, split_list};
-use super::{broker, client_metrics, group, remote_storage, schema_validation, topic};
+use super::{broker, client_metrics, group, remote_storage, schema_validation, topic, topic_policy};
 use crate::types::{CollectBTree, ErrorCode};
 
 /// Bytes of a value, or of its key, at most: Kafka's records and older answers of DescribeConfigs have no room for more.
@@ -222,6 +222,15 @@ fn check_broker_keys(resource: Resource, current: &Props, next: &Props) -> Resul
         if resource == Resource::Broker && (key.starts_with("cluster.balance.") || key.starts_with("health."))
         {
             return Err(ConfigError::Request(format!("{key} can be set only for all brokers")));
+        }
+        if key.starts_with(topic_policy::PREFIX) {
+            // A misspelt rule would be stored, and never enforced.
+            if broker::property(key).is_none() {
+                return Err(ConfigError::Unknown { resource: "topic policy", key: one_line(key) });
+            }
+            if resource == Resource::Broker {
+                return Err(ConfigError::Request(format!("{key} can be set only for all brokers")));
+            }
         }
         security_check::check_change(key, text)?;
         match broker::update_mode(key) {

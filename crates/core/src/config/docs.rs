@@ -38,7 +38,7 @@ Kafka does not have `acks.all.durability`, `log.journal.*` and `log.tail.bytes` 
 `deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `ssl.dynamic.config.enable` ([TLS](tls.md#after-a-restart)),
 `confluent.*` and `schema.validation.*` ([record validation](../guides/record-validation.md)),
 `balance.*` and `cluster.balance.*` ([balancing](../guides/cluster.md#continuous-balancing)),
-`min.insync.racks` ([data centres](../guides/data-centres.md)),
+`min.insync.racks` ([data centres](../guides/data-centres.md)), `topic.policy.*` ([topic policies](topic-policies.md)),
 `mirror.*` ([mirroring](mirroring.md)), `memory.limit.bytes` ([memory](memory.md)), `connection.authentication.timeout.ms` or `conformance.listener.principals`.
 
 A broker setting that is only the default or a bound of a [topic](#topics) or [group](#groups) setting is listed with that setting.

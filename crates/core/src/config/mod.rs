@@ -35,6 +35,7 @@ pub mod system_properties;
 #[cfg(any(test, feature = "sim"))]
 pub mod test_props;
 pub mod topic;
+pub mod topic_policy;
 mod tracked_keys;
 pub mod units;
 pub mod values;

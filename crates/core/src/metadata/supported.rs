@@ -19,14 +19,18 @@ pub const REASSIGNMENT_CONFIRMATION: &str = "ottla.reassignment.confirmation.ver
 /// Nodes that can restore topics from a backup register with this feature. Its level stays 0.
 pub const BACKUP_RESTORE: &str = "ottla.restore.version";
 
+/// Nodes that enforce the topic policy register with this feature. Its level stays 0.
+pub const TOPIC_POLICY: &str = "ottla.topic.policy.version";
+
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 8] = [
+pub const PRIVATE_FEATURES: [&str; 9] = [
     balance::FEATURE,
     mirrors::FEATURE,
     racks::FEATURE,
     REASSIGNMENT_CONFIRMATION,
     BACKUP_RESTORE,
     SCHEMA_VALIDATION,
+    TOPIC_POLICY,
     deleted_topics::FEATURE,
     user_groups::FEATURE,
 ];

@@ -42,6 +42,8 @@ enum Shows {
     Elections,
     /// In the controller's next decision about DeleteTopics; has a test of its own.
     Deletion,
+    /// In the controller's next decision about a topic; has tests of its own.
+    Policy,
     /// In consumer groups and streams groups, when they next assign: they read it from the cluster's configuration each time.
     ConsumerGroups,
     /// In share groups, when they next assign or give a record up.
@@ -140,6 +142,19 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("remote.storage.cache.bytes", "100000000", Shows::Tiering),
     ("topic.deletion.grace.ms", "0", Shows::Deletion),
     ("topic.deletion.protection.enable", "false", Shows::Deletion),
+    ("topic.policy.allowed.values", "preallocate:false", Shows::Policy),
+    ("topic.policy.exempt.pattern", "a", Shows::Policy),
+    ("topic.policy.max.cluster.partitions", "9", Shows::Policy),
+    ("topic.policy.max.message.bytes", "9", Shows::Policy),
+    ("topic.policy.max.partitions", "9", Shows::Policy),
+    ("topic.policy.max.retention.bytes", "9", Shows::Policy),
+    ("topic.policy.max.retention.ms", "9", Shows::Policy),
+    ("topic.policy.min.insync.replicas", "2", Shows::Policy),
+    ("topic.policy.min.replication.factor", "2", Shows::Policy),
+    ("topic.policy.min.retention.ms", "9", Shows::Policy),
+    ("topic.policy.min.segment.bytes", "9", Shows::Policy),
+    ("topic.policy.min.segment.ms", "9", Shows::Policy),
+    ("topic.policy.name.pattern", "a", Shows::Policy),
     ("transaction.partition.verification.enable", "false", Shows::Verification),
     ("unclean.leader.election.enable", "true", Shows::Elections),
 ];
@@ -191,6 +206,7 @@ fn seen(node: &Node, shows: Shows) -> String {
         | Shows::NextStart
         | Shows::Elections
         | Shows::Deletion
+        | Shows::Policy
         | Shows::ConsumerGroups
         | Shows::ShareGroups
         | Shows::Metrics
@@ -219,7 +235,7 @@ fn what_changes_while_the_node_runs_is_seen() {
             let per_broker = broker::update_mode(key) == Some(Update::PerBroker);
             // All brokers must have the same while eligible leader replicas are on, and some value.
             let is_min_isr = *key == "min.insync.replicas";
-            let of_all = is_min_isr || matches!(shows, Shows::Balancing | Shows::Health | Shows::Racks);
+            let of_all = is_min_isr || matches!(shows, Shows::Balancing | Shows::Health | Shows::Racks | Shows::Policy);
             let take_back = if is_min_isr { (*key, SET, "1") } else { (*key, DELETE, "") };
             for broker in if per_broker {
                 &["1"][..]

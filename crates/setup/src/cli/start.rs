@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::format::{FormatOptions, Voters, format, was_cut_short};
 use super::{CliError, Environment, hide_provider_values, overrides, read_with_provider_values, warnings};
-use crate::config::{BrokerConfig, ConfigWarning, Endpoint, Layers, LogDirectory, Props, ProviderValues, Setup, remote_storage, schema_registry, system_properties};
+use crate::config::{BrokerConfig, ConfigWarning, Endpoint, Layers, LogDirectory, Props, ProviderValues, Setup, remote_storage, schema_registry, system_properties, topic_policy};
 use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
 use crate::config::endpoint::split_host_port;
@@ -100,6 +100,7 @@ pub fn assemble(
     let mut config = BrokerConfig::new(&layers)?;
     let security_warnings = security_check::check_file(&layers, &config, stated)?;
     remote_storage::check_url(&layers)?;
+    topic_policy::invalid_settings(&layers).into_iter().next().map_or(Ok(()), Err)?;
     let mut warnings = warnings(stated);
     warnings.extend(security_warnings);
     warnings.extend(ignored_deletion_defaults(&config, stated));

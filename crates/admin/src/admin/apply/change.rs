@@ -167,10 +167,14 @@ impl Change {
         if cause.is_retriable() {
             return Err(cause.into());
         }
+        Err(self.locate(cause))
+    }
+
+    pub(super) fn locate(&self, cause: AdminError) -> ApplyError {
         let message = cause.to_string();
         let named = self.differences.iter().filter(|it| message_text::mentions(&message, &it.key));
         let at = named.max_by_key(|it| it.key.len()).and_then(|it| it.at).or(self.at);
-        Err(ApplyError { at, cause })
+        ApplyError { at, cause }
     }
 
     async fn send(&self, client: &AdminClient, env: &Env, validate_only: bool) -> Result<(), AdminError> {

@@ -18,6 +18,7 @@ mod scope;
 mod settings;
 mod sources;
 mod strimzi;
+mod topic_policy;
 mod user_groups;
 
 pub use change::{Change, Difference};

@@ -8,7 +8,7 @@ use super::manifest::{BROKER_DEFAULTS, Section, TopicSpec, UserSpec};
 use super::scope::{NameKind, Scope};
 use super::settings::{self, differences};
 use super::user_groups::{GroupPlanner, WantedGroups};
-use super::{ApplyError, Change, Difference, Manifest, Position, prune, replication};
+use super::{ApplyError, Change, Difference, Manifest, Position, prune, replication, topic_policy};
 use crate::admin::acls::{self, Acl};
 use crate::admin::configs::{self, ConfigEntry, ConfigKind};
 use crate::admin::data_loss::LossCheck;
@@ -121,9 +121,18 @@ impl Planner<'_> {
             }
             _ => 2 * u8::from(change.is_destructive()),
         });
-        for change in &plan.changes {
-            self.unless_only_compared(change.validate(self.client, self.env).await)?;
+        let validated = Box::pin(topic_policy::validate_together(self.client, &plan)).await?;
+        for (position, (change, result)) in plan.changes.iter().zip(validated).enumerate() {
+            let result = match result {
+                Some(result) => result,
+                None => change.validate(self.client, self.env).await,
+            };
+            match result {
+                Err(error) if topic_policy::is_outdated(&plan, position, &error) => {}
+                result => self.unless_only_compared(result)?,
+            }
         }
+        self.unless_only_compared(Box::pin(topic_policy::replay(self.client, &plan)).await)?;
         self.unless_only_compared(self.check_access_changes(&plan).await)?;
         Ok(plan)
     }

@@ -9,6 +9,7 @@ use crate::admin::data_loss::{check_protection, topic_key};
 use crate::admin::requests::{describe_configs, metadata};
 use crate::admin::topics::{self, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target, mirrors};
+use crate::config::topic_policy::is_repartition_topic;
 use crate::schema::api::DescribeClusterRequest;
 use crate::schema::mirror::{MirrorQuery, TopicState};
 use crate::schema::{MIRROR_TAG, message_text};
@@ -22,13 +23,7 @@ pub(super) fn is_internal(topic: &Topic) -> bool {
 
 /// The six forms that Kafka's application reset tool knows. Four belong to foreign-key joins.
 pub fn is_streams_topic(name: &str) -> bool {
-    const ENDS: [&str; 4] =
-        ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-    const NUMBERED: [&str; 2] =
-        ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
-    let stem = name.strip_suffix("-topic").map(|it| it.trim_end_matches(|c: char| c.is_ascii_digit()));
-    ENDS.iter().any(|end| name.ends_with(end))
-        || stem.is_some_and(|it| NUMBERED.iter().any(|end| it.ends_with(end)))
+    name.ends_with("-changelog") || is_repartition_topic(name)
 }
 
 /// A failback saves records in such a topic before it truncates them, so no other copy exists.

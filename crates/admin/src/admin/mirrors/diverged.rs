@@ -18,14 +18,13 @@ use crate::admin::record::NewRecord;
 use crate::admin::topics::{self, NewTopic, Topic};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::env::Env;
-use crate::schema::mirror::Switch;
-use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset, ProducerId, TopicPartition};
+use crate::schema::mirror::{SAVED_KINDS, Switch, saved_topic_name};
+use crate::types::{ErrorCode, Ms, Offset, ProducerId, TopicPartition};
 use crate::wire::compress::Codec;
 use crate::wire::control::ControlType;
 
 const OFFSET_HEADER: &str = "ottla.original.offset";
 const TRANSACTION_HEADER: &str = "ottla.transaction";
-const TOPIC_NAME_MAX: usize = 249;
 const FLUSH_BYTES: usize = 4 << 20;
 const PASSES_MAX: usize = 3;
 /// No default of the cluster may delete, change or reject a saved record.
@@ -45,14 +44,6 @@ const SETTINGS: [(&str, &str); 9] = [
 pub struct Saved {
     pub topic: String,
     pub records: u64,
-}
-
-pub(super) fn saved_topic_name(topic: &str, kind: &str, epoch: LeaderEpoch) -> String {
-    let mut suffix = format!(".{kind}-{epoch}");
-    if topic.len() + suffix.len() > TOPIC_NAME_MAX {
-        suffix = format!("-{:08x}{suffix}", crc32c::crc32c(topic.as_bytes()));
-    }
-    topic.chars().take(TOPIC_NAME_MAX - suffix.len()).chain(suffix.chars()).collect()
 }
 
 /// The topic in which a record is saved, in the order of [`Diverged::saved`].
@@ -145,7 +136,7 @@ impl<'a> Diverged<'a> {
         unmatched: &BTreeMap<usize, Vec<Range<Offset>>>,
     ) -> Result<Diverged<'a>, AdminError> {
         let name = topic.name.as_str();
-        let mut saved = ["diverged", "uncommitted", "unmatched"]
+        let mut saved = SAVED_KINDS
             .map(|kind| Saved { topic: saved_topic_name(name, kind, switch.first_local_epoch), records: 0 });
         let mut selections: Vec<_> =
             shared.iter().map(|end| Selection { shared_end: *end, ..Selection::default() }).collect();

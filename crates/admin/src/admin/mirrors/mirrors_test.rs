@@ -2,12 +2,13 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::diverged::{SavedKind, Selection, saved_topic_name};
+use super::diverged::{SavedKind, Selection};
 use super::failback::pair;
 use super::log_reader::{Content, LogRecord};
 use super::readiness::{blockers, is_writable};
 use super::{MirrorView, SwitchedTopic, merge};
 use crate::admin::topics::Topic;
+use crate::schema::mirror::saved_topic_name;
 use crate::schema::mirror::{
     BrokerMirrorReport, GroupLocation, GroupStatus, Mirror, MirrorOptions, MirrorReport, MirroredTopic,
     PartitionStatus, Switch, SyncStatus, TopicReport, TopicState,

@@ -9,7 +9,7 @@ use ottla_core::telemetry::recent_lines::RECENT_LINES;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::health::{BrokerFailure, CLIENT_ID, COORDINATORS_MAX, TrialPlan};
-use crate::api::auto_create::{ANY_TOPIC, new_topic, remedy};
+use crate::api::auto_create::{ANY_TOPIC, is_policy_rejection, new_topic, remedy};
 use crate::api::internal_topics::is_internal;
 use crate::api::{Broker, RequestContext};
 use crate::controller::command::{Command, Reply};
@@ -160,6 +160,10 @@ pub(super) async fn validate_creation(broker: &Broker) -> Vec<BrokerFailure> {
         // Clients create their topics with their own rights, not the node's.
         let is_node_denied = error.code == ErrorCode::TopicAuthorizationFailed;
         if error.code == ErrorCode::TopicAlreadyExists || (is_node_denied && name == ANY_TOPIC) {
+            continue;
+        }
+        // The policy judges the names of clients, for which the placeholder cannot stand.
+        if is_policy_rejection(&error) {
             continue;
         }
         let error = format!("{error}{}", remedy(&name, error.code, false));

@@ -22,6 +22,7 @@ use crate::config::alter::{self, Op, Resource};
 use crate::config::property::split_list;
 use crate::config::{Layers, Props};
 use crate::controller::command::{ApiError, Command, ConfigChange, ConfigOp, Reply};
+use crate::controller::decide::topic_policy;
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::security::acl::{self, Operation};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
@@ -350,6 +351,7 @@ fn check_broker_change(
     if let Some(list) = next.get(SILENCED_WARNINGS).filter(|it| current.get(SILENCED_WARNINGS) != Some(it)) {
         Silences::validate(list).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }
+    topic_policy::check_nodes(broker.image, &current, &next)?;
     alter::validate(broker.layers, kind, &current, &next).map_err(|error| of_config(&error))
 }
 

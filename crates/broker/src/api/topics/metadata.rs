@@ -77,11 +77,12 @@ impl Api for Metadata {
                 let auto_creates =
                     request.allow_auto_topic_creation && cx.broker.config.auto_create_topics_enable;
                 let (named, denied) = authorize_names(cx, &before, named, auto_creates);
+                let mut rejected = BTreeSet::new();
                 if auto_creates {
                     let names = named.iter().filter_map(|wanted| wanted.name.as_ref().map(|name| &***name));
                     // A topic that was deleted since `before` has not been authorized for creation.
-                    auto_create_for_client(cx, names.filter(|name| before.topics().get(name).is_none()))
-                        .await;
+                    let missing = names.filter(|name| before.topics().get(name).is_none());
+                    rejected = auto_create_for_client(cx, missing).await;
                 }
                 // To make one may have taken until there was another controller. Who leads the others is told as it is now.
                 let image = cx.broker.image();
@@ -90,7 +91,10 @@ impl Api for Metadata {
                 let is_assigning = cx.connection.is_joining_group.load(Ordering::Relaxed);
                 let each = named.into_iter().map(|wanted| {
                     let seen = if is_assigning || wanted.find(&before).is_some() { &image } else { &before };
-                    wanted.answer(cx, seen, with_operations)
+                    let is_rejected = wanted.name.as_ref().is_some_and(|name| rejected.contains(name.as_str()))
+                        && wanted.find(seen).is_none();
+                    let topic = wanted.answer(cx, seen, with_operations);
+                    if is_rejected { topic.with_error_code(policy_error(cx).code()) } else { topic }
                 });
                 response.topics = each.chain(denied).collect();
                 image
@@ -111,6 +115,15 @@ impl Api for Metadata {
         }
         response
     }
+}
+
+/// The error of a topic whose automatic creation the topic policy has rejected. With UNKNOWN_TOPIC_OR_PARTITION, a producer would wait
+/// for the topic without learning why it is missing. librdkafka ignores POLICY_VIOLATION here, and would hold the records until they expire.
+fn policy_error(cx: &RequestContext) -> ErrorCode {
+    let software = cx.connection.software.lock();
+    let is_librdkafka =
+        software.as_ref().is_some_and(|(name, _)| name.contains("rdkafka") || name.starts_with("confluent-kafka-"));
+    if is_librdkafka { ErrorCode::InvalidTopicException } else { ErrorCode::PolicyViolation }
 }
 
 /// Splits off the responses for names that the client may not describe, or that are missing and that it may not create. Ids are

@@ -12,6 +12,7 @@ use crate::schema::metadata::{ConfigRecord, MetadataRecord};
 use crate::types::{ErrorCode, NodeId};
 
 use super::super::command::{ApiError, ConfigChange, ConfigOp, Reply};
+use super::topic_policy::{self, PolicyCheck};
 use super::topics::invalid_name;
 use super::{
     Decision, Facts, RECORDS_PER_COMMAND_MAX, check_size, deletion, elr, features, internal_topics, mirrors,
@@ -53,8 +54,13 @@ fn finish<T>(
     }
     let mut records = Vec::new();
     let mut answers = Vec::with_capacity(wanted.len());
+    let mut policy = PolicyCheck::of(facts);
     for (resource, what) in wanted {
-        let answer = one(resource, what).map(|mut new_records| records.append(&mut new_records));
+        let answer = one(resource, what).and_then(|mut new_records| {
+            policy.admit_settings(resource, &new_records)?;
+            records.append(&mut new_records);
+            Ok(())
+        });
         answers.push((resource.clone(), answer));
     }
     check_size(&records)?;
@@ -242,6 +248,9 @@ pub(super) fn validate(facts: &Facts<'_>, resource: &ConfigResource, values: &Pr
     internal_topics::check_settings(facts, resource, &current, values)?;
     if kind == Resource::Topic {
         check_schema_validation(facts, &current, values)?;
+    }
+    if kind == Resource::AllBrokers {
+        topic_policy::check_setting(facts, &current, values)?;
     }
     super::racks::check_setting(facts, resource, &current, values)?;
     deletion::check_settings(facts, &current, values)

@@ -21,6 +21,7 @@ pub mod producer_ids;
 pub(super) mod racks;
 pub mod reassign;
 pub mod restore;
+pub mod topic_policy;
 pub mod topics;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! Partitions: added to topics, and their in-sync replicas changed by leaders.
 
+use crate::config::topic_policy::TopicShape;
 use crate::metadata::topics::LEAVES_INTACT;
 use crate::metadata::{ConfigResource, NO_LEADER, Partition};
 use crate::schema::metadata::{MetadataRecord, PartitionChangeRecord};
@@ -10,6 +11,7 @@ use crate::types::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex, Rng, TopicId}
 use super::super::command::{ApiError, IsrChange, NewPartitions, PartitionState, Reply};
 use super::change::Electorate;
 use super::reassign::without;
+use super::topic_policy::PolicyCheck;
 use super::topics::{active, check_manual, new_partition};
 use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, internal_topics};
 
@@ -30,10 +32,18 @@ pub(super) fn create(
     }
     let mut records = Vec::new();
     let mut answers = Vec::with_capacity(topics.len());
+    let mut policy = PolicyCheck::of(facts);
     for wanted in topics {
         let result = check_not_mirrored(facts, &wanted.topic)
             .and_then(|()| create_for(facts, wanted, rng))
-            .map(|mut new_records| records.append(&mut new_records));
+            .and_then(|mut new_records| {
+                let present = facts.image.topics().get(&wanted.topic).map(|it| it.partitions.len());
+                let [before, after] = [present, usize::try_from(wanted.count).ok()]
+                    .map(|partitions| TopicShape { partitions, ..TopicShape::named(&wanted.topic) });
+                policy.admit(Some(&before), &after)?;
+                records.append(&mut new_records);
+                Ok(())
+            });
         answers.push((wanted.topic.clone(), result));
     }
     if validate_only {

@@ -12,6 +12,7 @@ use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicName};
 
 use super::super::command::{ApiError, Reassignment, Reply};
 use super::change::{Change, Election, Electorate};
+use super::topic_policy::PolicyCheck;
 use super::topics::check_manual;
 use super::{Decision, Facts};
 
@@ -24,11 +25,19 @@ pub(super) fn alter(
     let mut records = Vec::new();
     let mut answers = Vec::with_capacity(topics.len());
     let mut seen: BTreeSet<(&str, PartitionIndex)> = BTreeSet::new();
+    let mut policy = PolicyCheck::of(facts);
     for (name, wanted) in topics {
         let mut outcomes = Vec::with_capacity(wanted.len());
         for one in wanted {
             let outcome = if seen.insert((name, one.partition)) {
-                alter_one(facts, &electorate, name, one, may_change_factor)
+                alter_one(facts, &electorate, name, one, may_change_factor).and_then(|record| {
+                    if let Some(target) = &one.replicas
+                        && let Some(partition) = facts.image.topics().partition(name, one.partition)
+                    {
+                        policy.admit_replicas(name, partition, target.len())?;
+                    }
+                    Ok(record)
+                })
             } else {
                 Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate partition."))
             };

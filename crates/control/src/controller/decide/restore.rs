@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::config::Props;
 use crate::config::remote_storage::is_true;
+use crate::config::topic_policy::TopicShape;
 use crate::metadata::deleted_topics::{DeletedTopic, config_record};
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{ConfigResource, MetadataDelta, NO_LEADER, Partition, Topic};
@@ -16,6 +17,7 @@ use crate::types::{ErrorCode, Ms, NodeId, PartitionIndex};
 use super::super::command::ApiError;
 use super::change::Electorate;
 use super::deletion::{DeletedTopicRef, forget};
+use super::topic_policy::PolicyCheck;
 use super::{Facts, configs, mirrors, topics};
 
 /// What to restore, and what to change about it.
@@ -49,10 +51,15 @@ pub fn restore(
     let name = wanted.new_name.as_deref().unwrap_or(&deleted.name);
     check_name(facts, &deleted, name, &state.configs)?;
     let resource = ConfigResource::topic(name);
+    let old_configs = state.configs.clone();
     if let Some(ms) = wanted.retention_ms {
         state.configs.insert("retention.ms".to_owned(), ms.to_string());
         configs::validate(facts, &resource, &state.configs)?;
     }
+    // The policy judges only what the restore changes, so a topic can always return as it was.
+    let [before, after] = [(&*deleted.name, &old_configs), (name, &state.configs)]
+        .map(|(name, settings)| TopicShape { settings: Some(settings), ..TopicShape::named(name) });
+    PolicyCheck::of(facts).admit(Some(&before), &after)?;
     let config = facts.layers().topic(&state.configs);
     let retention_ms = if config.cleanup_delete { config.retention_ms } else { -1 };
     let age_ms = now.saturating_sub(deleted.deleted_at);

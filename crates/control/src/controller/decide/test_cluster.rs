@@ -9,7 +9,7 @@ use crate::controller::command::*;
 use crate::controller::liveness::Liveness;
 use crate::controller::taken::Taken;
 use crate::metadata::features::METADATA_VERSION;
-use crate::metadata::supported::{SCHEMA_VALIDATION, features};
+use crate::metadata::supported::{SCHEMA_VALIDATION, TOPIC_POLICY, features};
 use crate::metadata::{
     ConfigResource, Endpoint, FeatureRange, MetadataDelta, MetadataImage, NO_LEADER, Partition,
 };
@@ -166,6 +166,7 @@ impl Cluster {
                 FeatureRange::new(deleted_topics::FEATURE, 0, 1),
                 FeatureRange::new(mirrors::FEATURE, 0, 1),
                 FeatureRange::new(SCHEMA_VALIDATION, 0, 1),
+                FeatureRange::new(TOPIC_POLICY, 0, 1),
             ],
             rack: None,
             log_dirs: log_dirs.iter().copied().map(Uuid::from_u128).collect(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
+use crate::config::topic_policy::TopicShape;
 use crate::config::{ConfigError, Props};
 use crate::metadata::snapshot::partition_record;
 use crate::metadata::{ConfigResource, Partition, ResourceType};
@@ -11,6 +12,7 @@ use crate::schema::metadata::{ConfigRecord, MetadataRecord, TopicRecord};
 use crate::types::{CLUSTER_METADATA, CollectBTree, ErrorCode, NodeId, PartitionIndex, Rng, TopicId};
 
 use super::super::command::{ApiError, CreatedConfigs, CreatedTopic, NewTopic, Reply};
+use super::topic_policy::PolicyCheck;
 use super::{Decision, Facts, RECORDS_PER_COMMAND_MAX, check_count, configs, internal_topics};
 
 /// Longest name of a topic, so that its directories and files have names that a file system takes.
@@ -49,13 +51,15 @@ pub(super) fn create(
     let mut records = Vec::new();
     let mut answers = Vec::with_capacity(topics.len());
     let mut taken: BTreeSet<&str> = BTreeSet::new();
+    let mut policy = PolicyCheck::of(facts);
     for topic in topics {
         let created = if !taken.insert(&topic.name) {
             Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else {
-            create_one(facts, topic, rng).map(|(created, mut new_records)| {
+            create_one(facts, topic, rng).and_then(|(created, mut new_records)| {
+                policy.admit(None, &shape(&topic.name, &created))?;
                 records.append(&mut new_records);
-                created
+                Ok(created)
             })
         };
         answers.push((topic.name.clone(), created));
@@ -66,6 +70,18 @@ pub(super) fn create(
         records.clear();
     }
     Ok(Decision { records, reply: Reply::CreateTopics(answers) })
+}
+
+fn shape<'a>(name: &'a str, created: &'a CreatedTopic) -> TopicShape<'a> {
+    let CreatedConfigs::Own(settings) = &created.configs else {
+        unreachable!("only the response of another node has inherited settings");
+    };
+    TopicShape {
+        name,
+        partitions: usize::try_from(created.partitions).ok(),
+        replication_factor: usize::try_from(created.replication_factor).ok(),
+        settings: Some(settings),
+    }
 }
 
 /// How many partitions are asked for, be it right or wrong.

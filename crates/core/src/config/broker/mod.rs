@@ -16,6 +16,7 @@ pub mod security_check;
 mod security_usage;
 mod share;
 mod tiered;
+pub(super) mod topic_policy;
 mod transactions;
 pub mod view;
 
@@ -36,6 +37,7 @@ pub static AREAS: &[(&str, &[Property])] = &[
     ("Security", security::SECURITY),
     ("Tiered storage", tiered::TIERED_KEYS),
     ("Metrics and quotas", metrics::METRIC_KEYS),
+    ("Topic policies", topic_policy::TOPIC_POLICY_KEYS),
     ("Schema registry", schema_registry::SCHEMA_REGISTRY_KEYS),
 ];
 

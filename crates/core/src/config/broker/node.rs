@@ -1,17 +1,19 @@
 //! Who the node is, where its data is, how it works.
 
-use super::security::PLUGIN;
 use crate::config::property::properties;
 
 const THREADS: &str =
     "all requests and coordinators share one thread pool, sized to the number of CPUs plus two";
+
+const POLICY_PLUGIN: &str = "Java plug-ins cannot be loaded, and a node with TLS, SASL or an authorizer does not start with one. \
+                             State the rules with the `topic.policy.*` settings instead";
 
 properties! {
     /// Who the node is, where its data is, how it works.
     pub(super) NODE;
 
     /// Class that may reject changes of configuration.
-    "alter.config.policy.class.name", Class, Null, Any, ReadOnly, ignored: PLUGIN;
+    "alter.config.policy.class.name", Class, Null, Any, ReadOnly, ignored: POLICY_PLUGIN;
     /// Whether a topic is created when a client first requests it.
     "auto.create.topics.enable", Boolean, Is("true"), Any, ReadOnly;
     /// Threads for background work.
@@ -37,7 +39,7 @@ properties! {
     /// Log directories that accept no new partitions, or `*` for all.
     "cordoned.log.dirs", List, Is(""), Any, PerBroker;
     /// Class that may reject topic creation.
-    "create.topic.policy.class.name", Class, Null, Any, ReadOnly, ignored: PLUGIN;
+    "create.topic.policy.class.name", Class, Null, Any, ReadOnly, ignored: POLICY_PLUGIN;
     /// Replication factor of topics that are created without one. CreateTopics uses the active controller's value.
     "default.replication.factor", Int, Is("1"), Any, ReadOnly;
     /// Whether topics can be deleted.

@@ -201,6 +201,9 @@ fn check_plugin(key: &str, value: &str) -> Result<(), ConfigError> {
         return Ok(());
     }
     let advice = match built_in {
+        [] if name.ends_with(".policy.class.name") => {
+            "remove the setting, and state its rules with the topic.policy.* settings".to_owned()
+        }
         [] => "remove the setting".to_owned(),
         values => format!("remove the setting or use {}", values.join(" or ")),
     };

@@ -10,7 +10,7 @@ use super::peers::PeerReport;
 use crate::admin::health::Subject;
 use crate::api::Broker;
 use crate::config::layers::text_of;
-use crate::config::{Layers, Props, Source, broker, topic};
+use crate::config::{Layers, Props, Source, broker, topic, topic_policy};
 use crate::schema::NODE_REPORT_TAG;
 use crate::schema::api::{DescribeQuorumRequest, DescribeQuorumResponse};
 use crate::telemetry::text::id_list;
@@ -88,6 +88,8 @@ pub(in crate::api) fn checksums(layers: &Layers) -> BTreeMap<String, u32> {
     keys.extend(
         CONTROLLER_KEYS.iter().filter(|it| has_role("controller") || layers.file_value(it).is_some()),
     );
+    // The controller enforces the policy, and commands read it from a broker.
+    keys.extend(topic_policy::keys());
     keys.extend(BROKER_KEYS.iter().filter(|_| has_role("broker")));
     let mut values: Vec<(&str, String)> =
         keys.into_iter().map(|key| (key, normalized(layers, key))).collect();
@@ -192,7 +194,11 @@ mod tests {
         let [first, second] = [first, second].map(|it| checksums(&layers(it)));
         assert_eq!(
             first.len(),
-            BROKER_KEYS.len() + TOPIC_KEYS.len() + SHARED_KEYS.len() + CONTROLLER_KEYS.len()
+            BROKER_KEYS.len()
+                + TOPIC_KEYS.len()
+                + SHARED_KEYS.len()
+                + CONTROLLER_KEYS.len()
+                + topic_policy::keys().count()
         );
         texts(compare(&BTreeMap::from([(1, first.clone()), (2, second), (3, first), (4, BTreeMap::new())])))
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::controller::command::ApiError;
 use crate::controller::decide::Facts;
 use crate::controller::decide::features::not_supported;
+use crate::controller::decide::topic_policy::check_goals;
 use crate::metadata::balance::{DRAINS_LOG_DIRS, FEATURE, goal_record, move_removal};
 use crate::metadata::deleted_topics::config_record;
 use crate::metadata::versions::{CORDONED_LOG_DIRS, LOG_DIRS};
@@ -114,6 +115,7 @@ pub(super) fn state(
         }
         stated.push(objective.clone());
     }
+    check_goals(image, &facts.layers(), &stated)?;
     Ok((records, stated))
 }
 
