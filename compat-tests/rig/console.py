@@ -76,6 +76,8 @@ class Console:
         self.context.add_init_script(WATCH_POLICY)
         self.page = self.context.new_page()
         self.faults: list[str] = []
+        # The origins that the tab may visit besides the console.
+        self.other_sites: list[str] = []
         self.page.on("pageerror", lambda error: self.faults.append(f"script error: {error}"))
         self.page.on("dialog", self._on_dialog)
         self.page.on("console", self._on_message)
@@ -92,7 +94,7 @@ class Console:
             self.faults.append(message.text)
 
     def _on_request(self, request: Any) -> None:
-        if not request.url.startswith((self.base, "blob:")):
+        if not request.url.startswith((self.base, "blob:", *self.other_sites)):
             self.faults.append(f"request outside the console: {request.url}")
 
     def text(self) -> str:

@@ -23,6 +23,7 @@ NODE_MODULES = COMPAT / "node" / "node_modules"
 AXE = NODE_MODULES / "axe-core" / "axe.min.js"
 PROMETHEUS = COMPAT / "prometheus" / "usr" / "bin"
 AZURITE = COMPAT / "azurite" / "node_modules" / ".bin" / "azurite-blob"
+OIDC_MODULES = COMPAT / "oidc" / "node_modules"
 MINIO = COMPAT / "minio" / "bin" / "minio"
 
 
@@ -56,6 +57,8 @@ def missing(what):
         return "MinIO is not installed (`cargo dev test --full` installs it from conda-forge if micromamba is on the PATH)"
     if what == "azurite" and not (shutil.which("node") and AZURITE.exists()):
         return "Azurite is not installed (`cargo dev test --full` installs it with npm)"
+    if what == "oidc" and not (shutil.which("node") and OIDC_MODULES.exists()):
+        return "oidc-provider is not installed (`cargo dev test --full` installs it with npm)"
     if what == "browser" and not shutil.which("chromium"):
         return "Chromium is not installed (apt-get install chromium)"
     if what == "go" and not GO_CLIENT.exists():

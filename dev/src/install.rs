@@ -60,6 +60,7 @@ pub(crate) fn all() -> Vec<Missing> {
         ("Java clients and tools", java),
         ("Go clients", go),
         ("Node client", || npm_package("node", "kafkajs")),
+        ("OpenID Connect provider", || npm_package("oidc", "oidc-provider")),
         ("networks and disks", networks_and_disks),
         ("container image", || {
             need(&["busybox", "bash-static"], &["busybox-static", "bash-static", "ca-certificates"])

@@ -81,6 +81,10 @@ enum Command {
     /// Write the properties that docker-start would use to a file
     #[command(hide = true)]
     DockerConfigure { file: PathBuf },
+    /// Log in through an OpenID Connect provider, and keep the login in a profile
+    Login(commands::login::LoginArgs),
+    /// Delete and revoke the tokens of a profile
+    Logout(commands::login::LogoutArgs),
     /// List, describe, create and delete topics
     #[command(alias = "topic")]
     Topics(commands::topics::TopicsArgs),
@@ -215,6 +219,10 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         Command::TestCluster(args) => Ok(test_cluster::run(&env, &args)),
         Command::DockerStart(args) => docker_start::run(&env, &args, &environment),
         Command::DockerConfigure { file } => docker_start::configure(&env, &file, &environment),
+        Command::Login(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            commands::login::log_in(cx, &args).await
+        })),
+        Command::Logout(args) => Ok(commands::run(&env, &environment, &args.common, commands::login::log_out)),
         Command::Topics(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::topics::run(cx, &args).await
         })),

@@ -10,6 +10,7 @@ pub mod authorizer {
 /// The OAUTHBEARER mechanism (RFC 7628, KIP-255), with JSON Web Tokens from an OAuth 2 provider (KIP-768, KIP-1139).
 pub mod oauth {
     pub use ottla_core::security::oauth::fuzz;
+    pub(crate) use ottla_core::security::oauth::oidc;
 }
 
 /// SASL on listeners and between nodes.

@@ -12,10 +12,17 @@ const PEM_BYTES_MAX: u64 = 1 << 20;
 const SERVERS: &str = "bootstrap.servers";
 
 /// The keys that the client reads, besides the TLS and SASL keys that it shares with the broker.
-const KEYS: [&str; 14] = [
+const KEYS: [&str; 21] = [
     SERVERS,
     "client.id",
     "default.api.timeout.ms",
+    "oidc.client.id",
+    "oidc.client.secret",
+    "oidc.issuer",
+    "oidc.parameters",
+    "oidc.scope",
+    "oidc.ssl.truststore.location",
+    "oidc.token.file",
     "sasl.mechanism",
     "sasl.mechanisms",
     "sasl.password",

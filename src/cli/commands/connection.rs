@@ -35,6 +35,26 @@ pub(in crate::cli) struct ConnectionArgs {
     /// Set for the settings of a schema registry that the command line names.
     #[arg(skip)]
     pub(in crate::cli) skips_default_profile: bool,
+    /// Set by `login` and `logout`, whose profile need not exist.
+    #[arg(skip)]
+    pub(in crate::cli) allows_new_profile: bool,
+}
+
+/// A named file of client properties.
+pub(super) struct Profile {
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+}
+
+impl Profile {
+    pub(super) fn is_default(&self) -> bool {
+        self.name == DEFAULT_PROFILE
+    }
+
+    /// The tokens have a file of their own, so that a refresh does not rewrite what the user has written.
+    pub(super) fn token_path(&self) -> PathBuf {
+        self.path.with_extension("token")
+    }
 }
 
 impl ConnectionArgs {
@@ -48,11 +68,31 @@ impl ConnectionArgs {
             || self.command_property.iter().any(|it| it.trim_start().starts_with("bootstrap.servers"))
     }
 
-    pub(in crate::cli) fn settings(
-        &self,
-        env: &Env,
-        environment: &Environment,
-    ) -> Result<ClientSettings, AdminError> {
+    /// The profile that `login` and `logout` work on.
+    pub(super) fn profile(&self, environment: &Environment) -> Result<Profile, AdminError> {
+        if self.command_config.is_some() {
+            return Err(AdminError::Usage(
+                "A login is kept in a profile. Use --profile instead of --command-config".to_owned(),
+            ));
+        }
+        let name = self
+            .profile
+            .as_deref()
+            .or(self.variable(environment, "OTTLA_PROFILE"))
+            .unwrap_or(DEFAULT_PROFILE);
+        let path = self.profile_path(environment, name);
+        let path =
+            path.ok_or_else(|| AdminError::Usage("Set HOME or XDG_CONFIG_HOME for the profiles".to_owned()))?;
+        Ok(Profile { name: name.to_owned(), path })
+    }
+
+    /// The same arguments with `profile` named, also if it is the default one or does not exist.
+    pub(super) fn of_login(&self, profile: &Profile) -> ConnectionArgs {
+        ConnectionArgs { profile: Some(profile.name.clone()), allows_new_profile: true, ..self.clone() }
+    }
+
+    /// The client properties that `-X` and `-b` set.
+    pub(super) fn overrides(&self) -> Result<Props, AdminError> {
         let mut overrides = Props::new();
         for text in &self.command_property {
             let invalid = || {
@@ -66,10 +106,25 @@ impl ConnectionArgs {
         }
         overrides
             .extend(self.bootstrap_server.clone().map(|servers| ("bootstrap.servers".to_owned(), servers)));
+        Ok(overrides)
+    }
+
+    pub(in crate::cli) fn settings(
+        &self,
+        env: &Env,
+        environment: &Environment,
+    ) -> Result<ClientSettings, AdminError> {
+        let mut overrides = self.overrides()?;
         overrides.extend(self.api_timeout_ms.map(|ms| ("default.api.timeout.ms".to_owned(), ms.to_string())));
         let path = self.file(env, environment)?;
         let mut props = read_properties(env, path.as_deref(), overrides, environment)
             .map_err(|error| AdminError::Usage(error.to_string()))?;
+        if props.contains_key("oidc.issuer")
+            && (path.is_some() || self.allows_new_profile)
+            && let Ok(profile) = self.profile(environment)
+        {
+            props.insert("oidc.token.file".to_owned(), profile.token_path().display().to_string());
+        }
         // A file that is named on the command line takes precedence over the environment.
         let is_named =
             self.bootstrap_server.is_some() || self.command_config.is_some() || self.profile.is_some();
@@ -91,17 +146,20 @@ impl ConnectionArgs {
             .filter(|value| !value.is_empty() && !self.ignores_environment)
     }
 
+    fn profile_path(&self, environment: &Environment, name: &str) -> Option<PathBuf> {
+        let home = || Some(PathBuf::from(self.variable(environment, "HOME")?).join(".config"));
+        let dir = self.variable(environment, "XDG_CONFIG_HOME").map(PathBuf::from).or_else(home)?;
+        Some(dir.join("ottla").join(format!("{name}.properties")))
+    }
+
     fn file(&self, env: &Env, environment: &Environment) -> Result<Option<PathBuf>, AdminError> {
         if self.command_config.is_some() {
             return Ok(self.command_config.clone());
         }
-        let home = || Some(PathBuf::from(self.variable(environment, "HOME")?).join(".config"));
-        let dir = self.variable(environment, "XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
         let named = self.profile.as_deref().or(self.variable(environment, "OTTLA_PROFILE"));
-        let path =
-            dir.map(|dir| dir.join("ottla").join(format!("{}.properties", named.unwrap_or(DEFAULT_PROFILE))));
-        match (named, path) {
+        match (named, self.profile_path(environment, named.unwrap_or(DEFAULT_PROFILE))) {
             (Some(_), Some(path)) if env.disk.exists(&path) => Ok(Some(path)),
+            (Some(_), _) if self.allows_new_profile => Ok(None),
             (Some(name), path) => Err(AdminError::Usage(format!(
                 "The profile {name} does not exist. Put its client properties into {}",
                 path.unwrap_or_else(|| "$XDG_CONFIG_HOME/ottla".into()).display()

@@ -14,6 +14,23 @@ use crate::admin::reassignment;
 use crate::schema::balance::Objective;
 use crate::types::{Ms, NodeId};
 
+/// `login`.
+#[derive(Serialize)]
+pub(crate) struct Login<'a> {
+    pub(crate) profile: &'a str,
+    pub(crate) user: Option<&'a str>,
+    /// Of the current token.
+    pub(crate) expires_at: Ms,
+}
+
+/// `logout`.
+#[derive(Serialize)]
+pub(crate) struct Logout<'a> {
+    pub(crate) profile: &'a str,
+    pub(crate) was_logged_in: bool,
+    pub(crate) revoked: bool,
+}
+
 /// The output of most commands: one named list of items.
 #[derive(Serialize)]
 pub(crate) struct Listing<'a> {

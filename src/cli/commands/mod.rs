@@ -19,6 +19,7 @@ pub(super) mod interrupt;
 mod json;
 mod key_separator;
 pub(super) mod log;
+pub(super) mod login;
 pub(super) mod mirror;
 pub(super) mod moves;
 pub(super) mod output;

@@ -10,6 +10,7 @@ use crate::config::endpoint::{SecurityProtocol, split_host_port};
 use crate::config::property::split_list;
 use crate::config::{Layers, Props};
 use crate::env::Env;
+use crate::security::oauth::oidc::{Provider, SavedLogin};
 use crate::security::tls::{TlsContext, TlsUsage};
 use crate::security::{ListenerConfig, SecurityConfigError, sasl};
 
@@ -109,7 +110,8 @@ impl ClientSettings {
     }
 
     pub(super) async fn connector(&self, env: &Env) -> Result<Connector, AdminError> {
-        let mechanism = self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).unwrap_or("GSSAPI");
+        let default = if self.get("oidc.issuer").is_some() { "OAUTHBEARER" } else { "GSSAPI" };
+        let mechanism = self.get("sasl.mechanism").or(self.get("sasl.mechanisms")).unwrap_or(default);
         let jaas_key =
             format!("listener.name.{LISTENER}.{}.sasl.jaas.config", mechanism.to_ascii_lowercase());
         let mut props = self.with_truststore();
@@ -137,7 +139,14 @@ impl ClientSettings {
             tls = Some(loaded.map_err(invalid)?);
         }
         let mut login = None;
-        if has_sasl {
+        if has_sasl
+            && mechanism == "OAUTHBEARER"
+            && let Some(saved) = self.saved_login(env).await?
+        {
+            // A refresh happens here, where no timeout of a connection applies, and where its error is not taken for the broker's.
+            saved.token().await.map_err(AdminError::Other)?;
+            login = Some(SaslLogin { name: mechanism.to_owned(), mechanism: Arc::new(saved) });
+        } else if has_sasl {
             if config.explicit(&jaas_key).is_none() {
                 let why =
                     "security.protocol uses SASL: set sasl.jaas.config, or sasl.username and sasl.password";
@@ -147,6 +156,23 @@ impl ClientSettings {
             login = Some(SaslLogin { name: mechanism.to_owned(), mechanism: client });
         }
         Ok(Connector::new(Arc::clone(&env.net), LISTENER, tls, login))
+    }
+
+    /// The login of `ottla login`, if the settings name a provider.
+    pub async fn saved_login(&self, env: &Env) -> Result<Option<SavedLogin>, AdminError> {
+        let layers = Layers::new(self.props.clone()).with_system_properties(self.system_properties.clone());
+        let provider =
+            Provider::from_config(env, &ListenerConfig::new(Arc::new(layers), LISTENER), "oidc.").await;
+        let Some(provider) = provider.map_err(|error| AdminError::Usage(error.to_string()))? else {
+            return Ok(None);
+        };
+        let path = self.get("oidc.token.file").ok_or_else(|| {
+            AdminError::Usage(
+                "oidc.issuer works only in a profile, which has the tokens of `ottla login`. Use --profile"
+                    .to_owned(),
+            )
+        })?;
+        Ok(Some(SavedLogin::new(env, provider, path.as_ref())))
     }
 
     /// The mechanism that the settings name, if the security protocol uses SASL.

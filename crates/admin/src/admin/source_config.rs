@@ -102,7 +102,9 @@ pub fn validate(config: &SourceConfig) -> Result<(), String> {
         ));
     }
     let options = login_options(config)?;
-    let mut keys = config.0.keys().chain(options.keys().filter(|key| key.starts_with("ssl.")));
+    // Strimzi's login handler has options of its own for the trust store.
+    let names_store = |key: &&String| key.starts_with("ssl.") || *key == "oauth.ssl.truststore.location";
+    let mut keys = config.0.keys().chain(options.keys().filter(names_store));
     let Some(key) = keys.find(|key| !is_allowed(key)) else { return Ok(()) };
     // An unknown key may be a stray line of a password or a private key.
     let shown = if broker::property(key).is_some() { key.as_str() } else { "an unknown property" };
@@ -205,6 +207,8 @@ mod tests {
             "config.providers=secret",
             "secret",
             &format!("{OAUTH} ssl.keystore.location=secret;"),
+            &format!("{OAUTH} oauth.ssl.truststore.location=secret;"),
+            "oidc.token.file=secret",
         ] {
             assert!(!validate(&SourceConfig(props(text))).unwrap_err().contains("secret"), "{text}");
         }

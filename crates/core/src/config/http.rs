@@ -34,6 +34,8 @@ pub struct ConsoleSettings {
     pub allowed_hosts: Vec<String>,
     pub session_idle: Duration,
     pub session_max: Duration,
+    /// How often a session with single sign-on refreshes its tokens.
+    pub sso_refresh: Duration,
 }
 
 pub(super) fn read_allowed_hosts(layers: &Layers, key: &str) -> Result<Vec<String>, ConfigError> {
@@ -62,6 +64,7 @@ impl ConsoleSettings {
             allowed_hosts: read_allowed_hosts(layers, "http.console.allowed.hosts")?,
             session_idle: duration("http.console.session.idle.ms"),
             session_max: duration("http.console.session.max.ms"),
+            sso_refresh: duration("http.console.oidc.refresh.ms"),
         })
     }
 }

@@ -339,7 +339,7 @@ impl Layers {
     }
 
     /// The process's environment variables.
-    pub(super) fn environment(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn environment(&self) -> impl Iterator<Item = (&str, &str)> {
         self.environment.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 

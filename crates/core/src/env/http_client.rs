@@ -31,7 +31,6 @@ pub struct HttpClientOptions {
 
 /// The extension of a request whose response body is read whatever the status.
 #[derive(Clone)]
-#[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
 pub struct WithErrorBody;
 
 /// A client that follows no redirect and does not retry.

@@ -26,26 +26,29 @@ pub struct ListenerConfig {
     listener: Arc<str>,
     /// The most specific first; the last one is empty.
     prefixes: Vec<String>,
-    /// A key, and the setting of another listener that it takes before the one without a prefix.
-    borrowed: Option<(&'static str, String)>,
+    /// Keys that another setting stands for, each with the name and the value of that setting.
+    overrides: Vec<(&'static str, &'static str, String)>,
 }
 
 impl ListenerConfig {
     pub fn new(layers: Arc<Layers>, listener: &str) -> ListenerConfig {
         let prefixes = vec![format!("listener.name.{}.", listener.to_ascii_lowercase()), String::new()];
-        ListenerConfig { layers, listener: listener.into(), prefixes, borrowed: None }
+        ListenerConfig { layers, listener: listener.into(), prefixes, overrides: Vec::new() }
     }
 
     /// The settings of one SASL mechanism on this listener.
     pub(crate) fn of_mechanism(&self, mechanism: &str) -> ListenerConfig {
         let mut config = ListenerConfig::new(Arc::clone(&self.layers), &self.listener);
         config.prefixes.insert(0, format!("{}{}.", config.prefixes[0], mechanism.to_ascii_lowercase()));
-        ListenerConfig { borrowed: self.borrowed.clone(), ..config }
+        config
     }
 
-    /// The same with the value that `other` has for `key`, unless this listener sets it with its own prefix.
-    pub(crate) fn borrowing(self, key: &'static str, other: &ListenerConfig) -> ListenerConfig {
-        ListenerConfig { borrowed: other.explicit(key).map(|(full, _)| (key, full)), ..self }
+    /// The same with `overrides` over all layers. Each has a key, the name under which errors show it, and its value.
+    pub(crate) fn overridden_by(
+        self,
+        overrides: Vec<(&'static str, &'static str, String)>,
+    ) -> ListenerConfig {
+        ListenerConfig { overrides, ..self }
     }
 
     pub(crate) fn layers(&self) -> &Arc<Layers> {
@@ -58,11 +61,11 @@ impl ListenerConfig {
 
     /// The full key that sets `key`, and its value. `None` where the default applies.
     pub fn explicit(&self, key: &str) -> Option<(String, &str)> {
+        if let Some((_, name, value)) = self.overrides.iter().find(|it| it.0 == key) {
+            return Some(((*name).to_owned(), value));
+        }
         self.prefixes.iter().find_map(|prefix| {
-            let full = match &self.borrowed {
-                Some((name, full)) if prefix.is_empty() && *name == key => full.clone(),
-                _ => format!("{prefix}{key}"),
-            };
+            let full = format!("{prefix}{key}");
             let (value, _) = self.layers.lookup(&full)?;
             Some((full, value.trim()))
         })

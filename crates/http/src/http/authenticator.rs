@@ -306,17 +306,11 @@ impl Authenticator {
             Credential::Token(_) => "OAUTHBEARER is not enabled",
         }
         .to_owned();
-        let is_own = |server: &Arc<SaslServer>| {
-            server.accepts_token()
-                && self.listener().and_then(|it| it.sasl.as_ref()).is_some_and(|it| Arc::ptr_eq(it, server))
+        let servers = match credential {
+            Credential::Token(_) => self.token_servers(servers),
+            _ => servers.to_vec(),
         };
-        let inherited = match credential {
-            Credential::Token(_) if servers.iter().any(is_own) => {
-                self.client_listeners.token_servers(self.listener_name)
-            }
-            _ => Vec::new(),
-        };
-        for server in if inherited.is_empty() { servers } else { &inherited[..] } {
+        for server in &servers {
             let result = match credential {
                 Credential::Token(token) if server.accepts_token() => server.check_token(token).await,
                 Credential::Password { user, password } if server.accepts_password() => {
@@ -332,7 +326,27 @@ impl Authenticator {
         Err(failure)
     }
 
-    fn audit(&self, peer: SocketAddr, mechanism: &str, outcome: Result<&Principal, &str>) {
+    /// The servers that check a token which is presented to `servers`.
+    pub(super) fn token_servers(&self, servers: &[Arc<SaslServer>]) -> Vec<Arc<SaslServer>> {
+        let is_own = |server: &Arc<SaslServer>| {
+            server.accepts_token()
+                && self.listener().and_then(|it| it.sasl.as_ref()).is_some_and(|it| Arc::ptr_eq(it, server))
+        };
+        let inherited =
+            servers.iter().any(is_own).then(|| self.client_listeners.token_servers(self.listener_name));
+        inherited.filter(|it| !it.is_empty()).unwrap_or_else(|| servers.to_vec())
+    }
+
+    /// Records a failed single sign-on as an invalid token is recorded.
+    pub(super) async fn report_sso_failure(&self, peer: SocketAddr, why: &str) {
+        self.audit(peer, "OIDC", Err(why));
+        if self.token_limit.lock().take_attempt(LoginSource::new(peer.ip(), why)).is_some() {
+            tracing::info!(listener = %self.listener_name, "Failed authentication with {peer} (OIDC: {why})");
+        }
+        sleep(FAILURE_DELAY).await;
+    }
+
+    pub(super) fn audit(&self, peer: SocketAddr, mechanism: &str, outcome: Result<&Principal, &str>) {
         let event =
             AuthenticationEvent { listener: self.listener_name, address: peer.ip(), mechanism, outcome };
         self.security.audit.authentication(&event);

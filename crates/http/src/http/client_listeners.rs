@@ -10,10 +10,11 @@ use crate::security::sasl::SaslServer;
 use crate::security::tls::{ClientCertificate, TlsContext};
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 
-/// The settings that decide which tokens are valid, and whom they name.
-const TOKEN_KEYS: [&str; 4] = [
+/// The settings that decide which tokens are valid, and which user and groups they name.
+const TOKEN_KEYS: [&str; 5] = [
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.groups.claim.name",
     "sasl.oauthbearer.jwks.endpoint.url",
     "sasl.oauthbearer.sub.claim.name",
 ];

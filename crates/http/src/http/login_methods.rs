@@ -53,6 +53,10 @@ pub(super) struct LoginMethods {
     /// In the order in which they are tried.
     pub(super) servers: Vec<Arc<SaslServer>>,
     pub(super) certificate: Option<Principal>,
+    /// The client listeners whose TLS handshake this client would pass. They check the access token of a single sign-on.
+    pub(super) client_servers: Vec<Arc<SaslServer>>,
+    /// Whether single sign-on may admit a user whom no listener knows.
+    pub(super) accepts_id_token: bool,
 }
 
 impl LoginMethods {
@@ -70,9 +74,6 @@ impl LoginMethods {
             || has_remote_listener(broker, SecurityProtocol::SaslSsl);
         let accepts_password_alone =
             sets_client_auth || has_own_setting(broker, name, "sasl.enabled.mechanisms") || !may_need_both;
-        if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
-            return LoginMethods { servers: vec![server], certificate: None };
-        }
         // The client listeners whose TLS handshake this client would pass.
         let is_accepted = |at: usize| client.certificate.as_ref().is_some_and(|it| it.is_accepted[at]);
         let reachable = || {
@@ -81,7 +82,19 @@ impl LoginMethods {
                 .filter(|(at, it)| !requires_certificate(it) || is_accepted(*at))
                 .map(|(_, it)| it)
         };
-        let servers = reachable().filter_map(|it| it.sasl.clone()).collect();
+        let client_servers: Vec<_> = reachable().filter_map(|it| it.sasl.clone()).collect();
+        // A controller cannot see which claims name a user and the groups on the brokers.
+        let accepts_id_token = accepts_http_users
+            && (accepts_password_alone || !client_servers.is_empty())
+            && (broker.config.is_broker || !clients_use_sasl(broker, authenticator));
+        if let Some(server) = http.sasl.clone().filter(|_| accepts_http_users && accepts_password_alone) {
+            return LoginMethods {
+                servers: vec![server],
+                certificate: None,
+                client_servers,
+                accepts_id_token,
+            };
+        }
         let accepts_certificate = reachable().any(|it| it.sasl.is_none() && requires_certificate(it))
             || (accepts_http_users && (sets_client_auth || !clients_use_sasl(broker, authenticator)));
         // With inherited settings, a controller would skip the mapping rules of the brokers, and trust a CA that they have removed.
@@ -91,7 +104,8 @@ impl LoginMethods {
             .certificate
             .as_ref()
             .filter(|_| http.sasl.is_none() && accepts_certificate && can_identify);
-        LoginMethods { servers, certificate: identity.and_then(|it| it.principal.clone().ok()) }
+        let certificate = identity.and_then(|it| it.principal.clone().ok());
+        LoginMethods { servers: client_servers.clone(), certificate, client_servers, accepts_id_token }
     }
 
     /// True if the client could still log in as it did for `login`. A session must not outlive the CA of a certificate that it needed.

@@ -25,7 +25,7 @@ mod shared_bytes;
 mod unsent;
 
 pub use authenticator::Authenticator;
-pub use console::{Backend, Console};
+pub use console::{Backend, Console, SingleSignOn};
 pub use listener::HttpListener;
 pub use proxies::TrustedProxies;
 pub use routes::monitoring_service;

@@ -10,9 +10,12 @@ use crate::config::http::{HttpEndpoint, HttpSettings};
 use crate::config::schema_registry::{self, RegistryListenerSettings};
 use crate::config::{SecurityProtocol, Setup};
 use crate::env::Env;
-use crate::http::{Authenticator, Console, HttpListener, LISTENER_NAME, TrustedProxies, monitoring_service};
+use crate::http::{
+    Authenticator, Console, HttpListener, LISTENER_NAME, SingleSignOn, TrustedProxies, monitoring_service,
+};
 use crate::monitoring::{Monitor, NodeState};
-use crate::security::NodeSecurity;
+use crate::security::oauth::oidc::RelyingParty;
+use crate::security::{ListenerConfig, NodeSecurity};
 
 /// The console, metrics and health checks of a node. It does nothing on a node without an HTTP listener.
 pub(super) struct Monitoring {
@@ -34,6 +37,7 @@ impl Monitoring {
         let Some(settings) = settings(setup)? else {
             return Ok(Monitoring { monitor: None, console: None, authenticator });
         };
+        let sso = single_sign_on(env, setup).await?;
         let (listener, proxies) = bind(env, setup, &settings.endpoint).await?;
         let moved = fallback_note(&settings.endpoint, &listener);
         tracing::info!(
@@ -42,7 +46,8 @@ impl Monitoring {
             listener.address
         );
         let monitor = Monitor::new(env, Arc::clone(security), Arc::clone(services));
-        let console = Console::new(env, &setup.config, &settings, listener.address, &monitor, &authenticator);
+        let console =
+            Console::new(env, &setup.config, &settings, listener.address, &monitor, &authenticator, sso);
         listener.start(env, monitoring_service(&authenticator, &monitor, console.clone()), proxies);
         Ok(Monitoring { monitor: Some(monitor), console, authenticator })
     }
@@ -80,6 +85,19 @@ pub(super) fn http_protocols(
     let http = settings(setup)?.map(|it| (LISTENER_NAME, it.endpoint.protocol));
     let registry = registry_settings(setup)?.map(|it| (schema_registry::LISTENER_NAME, it.endpoint.protocol));
     Ok(http.into_iter().chain(registry))
+}
+
+/// Reads the settings of the console's OpenID Connect provider, without contacting it.
+pub(super) async fn single_sign_on(env: &Env, setup: &Setup) -> Result<Option<SingleSignOn>, NodeError> {
+    if settings(setup)?.is_none_or(|it| it.console.is_none()) {
+        return Ok(None);
+    }
+    let config = ListenerConfig::new(Arc::new(setup.layers.clone()), LISTENER_NAME);
+    let party = RelyingParty::from_config(env, &config)
+        .await
+        .map_err(|e| super::security::invalid(LISTENER_NAME, &e))?;
+    let sso = party.map(|party| SingleSignOn::new(party, &env.seeds)).transpose();
+    sso.map_err(|source| NodeError::Listen { endpoint: LISTENER_NAME.to_owned(), source })
 }
 
 fn settings(setup: &Setup) -> Result<Option<HttpSettings>, NodeError> {

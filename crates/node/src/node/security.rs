@@ -20,10 +20,9 @@ use crate::quorum::Publisher;
 use crate::schema::metadata::MetadataRecord;
 use crate::security::audit::AuditLog;
 use crate::security::authorizer::Authorizer;
-use crate::security::oauth::with_subject_claim_of;
 use crate::security::quota::ClientQuotas;
 use crate::security::sasl::mechanism::ClientMechanism;
-use crate::security::sasl::{self, SaslServer};
+use crate::security::sasl::{self, OtherListeners, SaslServer};
 use crate::security::tls::{TlsContext, TlsUsage};
 use crate::security::token::TokenKey;
 use crate::security::{ListenerConfig, ListenerSecurity, NodeSecurity, SecurityConfigError};
@@ -91,7 +90,8 @@ pub async fn check(env: &Env, setup: &Setup) -> Vec<NodeError> {
     let mut builder = Builder { env, setup, layers: Arc::new(setup.layers.clone()), tls, credentials: None };
     let listeners = load_listeners(&mut builder).await.err();
     let authorizer = Authorizer::from_config(&setup.layers, AuditLog::default()).err();
-    listeners.into_iter().chain(authorizer.map(|e| invalid("Authorizer", &e))).collect()
+    let sso = super::monitoring::single_sign_on(env, setup).await.err().filter(|_| listeners.is_none());
+    listeners.into_iter().chain(sso).chain(authorizer.map(|e| invalid("Authorizer", &e))).collect()
 }
 
 /// The environments in which a node that has stopped connects to controllers and to brokers.
@@ -131,10 +131,9 @@ async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeErro
         }
     }
     let mut with_tokens: Vec<&str> = config.broker_listeners.iter().map(|it| it.listener.as_str()).collect();
-    with_tokens.retain(|name| listeners[*name].sasl.as_ref().is_some_and(|it| it.accepts_token()));
     with_tokens.sort_by_key(|name| Some(*name) == broker_listener);
-    let with_tokens: Vec<ListenerConfig> =
-        with_tokens.into_iter().map(|name| ListenerConfig::new(Arc::clone(&builder.layers), name)).collect();
+    let with_tokens: Vec<Arc<SaslServer>> =
+        with_tokens.into_iter().filter_map(|name| listeners[name].sasl.clone()).collect();
     for (name, protocol) in super::monitoring::http_protocols(setup)? {
         listeners.insert(name.into(), builder.listener(name, protocol, true, false, &with_tokens).await?);
     }
@@ -155,16 +154,16 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// `followed` are the listeners from which this one takes the subject claim of tokens.
+    /// `followed` are the listeners from which this one takes the claims for a token's user and groups.
     async fn listener(
         &mut self,
         name: &str,
         protocol: SecurityProtocol,
         accepts: bool,
         connects: bool,
-        followed: &[ListenerConfig],
+        followed: &[Arc<SaslServer>],
     ) -> Result<ListenerSecurity, NodeError> {
-        let config = with_subject_claim_of(ListenerConfig::new(Arc::clone(&self.layers), name), followed);
+        let config = ListenerConfig::new(Arc::clone(&self.layers), name);
         let mut listener = ListenerSecurity::default();
         if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
             let failed = |error| self.tls.start_error(name, error);
@@ -179,10 +178,24 @@ impl Builder<'_> {
                 None => Arc::new(ArcSwap::from_pointee(bootstrap_credentials(self.env, self.setup)?)),
             };
             self.credentials = Some(Arc::clone(&credentials));
-            listener.sasl =
-                Some(SaslServer::new(self.env, &config, credentials).await.map_err(|e| invalid(name, &e))?);
+            let others = OtherListeners { followed, have_other_logins: self.has_logins_without_token()? };
+            let server = SaslServer::among(self.env, &config, credentials, others).await;
+            listener.sasl = Some(server.map_err(|e| invalid(name, &e))?);
         }
         Ok(listener)
+    }
+
+    /// True if a listener has a SASL mechanism other than OAUTHBEARER, or uses SSL without SASL.
+    fn has_logins_without_token(&self) -> Result<bool, NodeError> {
+        let needs_no_token = |name: &str, protocol| {
+            let mechanisms =
+                ListenerConfig::new(Arc::clone(&self.layers), name).list("sasl.enabled.mechanisms");
+            protocol == SecurityProtocol::Ssl
+                || (has_sasl(protocol) && mechanisms.iter().any(|it| it != "OAUTHBEARER"))
+        };
+        Ok(self.setup.config.listeners.iter().any(|it| needs_no_token(&it.listener, it.protocol))
+            || super::monitoring::http_protocols(self.setup)?
+                .any(|(name, protocol)| needs_no_token(name, protocol)))
     }
 
     async fn connector(

@@ -35,6 +35,20 @@ properties! {
     "delegation.token.max.lifetime.ms", Long, Is("604800000"), AtLeast(1), ReadOnly;
     /// Secret with which delegation tokens are signed; the same on every node.
     "delegation.token.secret.key", Password, Null, Any, ReadOnly;
+    /// Client id of the console at the OpenID Connect provider.
+    "http.console.oidc.client.id", String, Null, Any, ReadOnly;
+    /// Client secret of the console; none for a public client.
+    "http.console.oidc.client.secret", Password, Null, Any, ReadOnly;
+    /// Issuer URL of the OpenID Connect provider. It enables [single sign-on](../guides/single-sign-on.md) in the console.
+    "http.console.oidc.issuer", String, Null, Any, ReadOnly;
+    /// Further parameters of the authorization request, as `NAME=VALUE` separated by commas, such as `audience=kafka`.
+    "http.console.oidc.parameters", List, Is(""), Any, ReadOnly;
+    /// How often a console session in use refreshes its token, and with it the user's groups. It also does when the token expires.
+    "http.console.oidc.refresh.ms", Long, Is("300000"), AtLeast(1000), ReadOnly;
+    /// Scopes that the console requests, separated by spaces. `openid` is always among them.
+    "http.console.oidc.scope", String, Is("openid profile email"), Any, ReadOnly;
+    /// PEM file with the certificates that are trusted for HTTPS to the provider, in place of the system's.
+    "http.console.oidc.ssl.truststore.location", String, Null, Any, ReadOnly;
     /// Class that makes a principal of a connection.
     "principal.builder.class", Class,
         Is("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any,
@@ -59,7 +73,7 @@ properties! {
     "sasl.kerberos.ticket.renew.jitter", Double, Is("0.05"), Any, PerBroker, ignored: KERBEROS;
     /// Share of a ticket's life after which it is renewed.
     "sasl.kerberos.ticket.renew.window.factor", Double, Is("0.8"), Any, PerBroker, ignored: KERBEROS;
-    /// Handler that obtains this node's credentials. Only Kafka's own classes are accepted.
+    /// Handler that obtains this node's credentials. Only Kafka's own classes and Strimzi's OAuth handler are accepted.
     "sasl.login.callback.handler.class", Class, Null, Any, ReadOnly;
     /// Class that logs in.
     "sasl.login.class", Class, Null, Any, ReadOnly,
@@ -121,12 +135,18 @@ properties! {
     "sasl.oauthbearer.expected.audience", List, Is(""), Any, ReadOnly;
     /// Issuer that a token must name.
     "sasl.oauthbearer.expected.issuer", String, Null, Any, ReadOnly;
+    /// Separator of the names in a groups claim that is one string. Without it the string is one group.
+    "sasl.oauthbearer.groups.claim.delimiter", String, Null, Any, ReadOnly;
+    /// Claim that holds a token's [groups](oauth.md#groups), as a name or a path such as `realm_access.roles`. Without it a token has no groups.
+    "sasl.oauthbearer.groups.claim.name", String, Null, Any, ReadOnly;
     /// How often the provider's keys are fetched.
     "sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Is("3600000"), Any, ReadOnly;
     /// How long fetching keys backs off after many failures.
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Long, Is("10000"), Any, ReadOnly;
     /// How long fetching keys backs off after the first failure.
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Is("100"), Any, ReadOnly;
+    /// File with a bearer token for the key set request, as Kubernetes requires. It must be on the [allow-list](oauth.md#allow-lists).
+    "sasl.oauthbearer.jwks.endpoint.token.file", String, Null, Any, ReadOnly;
     /// `https:`, `http:` or `file:` URL of the provider's JSON Web Key Set. It must be on the
     /// [allow-list](oauth.md#allow-lists).
     "sasl.oauthbearer.jwks.endpoint.url", String, Null, Any, ReadOnly;
@@ -145,7 +165,7 @@ properties! {
     /// URL of the provider's token endpoint, or `file:` URL of a token. It must be on the
     /// [allow-list](oauth.md#allow-lists).
     "sasl.oauthbearer.token.endpoint.url", String, Null, Any, ReadOnly;
-    /// Handler that checks clients' credentials. Only Kafka's own classes are accepted.
+    /// Handler that checks clients' credentials. Only Kafka's own classes and Strimzi's OAuth handler are accepted.
     "sasl.server.callback.handler.class", Class, Null, Any, ReadOnly;
     /// Largest SASL message that is accepted before authentication.
     "sasl.server.max.receive.size", Int, Is("524288"), Any, ReadOnly;

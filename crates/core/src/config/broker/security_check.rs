@@ -23,7 +23,10 @@ const PLUGINS: &[(&str, &[&str])] = &[
     ("create.topic.policy.class.name", &[]),
     (
         "principal.builder.class",
-        &["org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"],
+        &[
+            "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+            "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
+        ],
     ),
     (
         "sasl.client.callback.handler.class",

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::endpoint::{Backoff, Endpoint, SourceFile};
 use super::message::{ERROR_ACK, first_message, is_extension};
 use super::retriever::{AccessToken, Grant, Retriever};
+use super::strimzi::{self, Strimzi};
 use super::{LOGIN_HANDLER, VALIDATOR, built_in_class, non_negative};
 use crate::config::property::one_line;
 use crate::env::net::BoxFuture;
@@ -45,7 +46,13 @@ impl OAuthClient {
         config: &ListenerConfig,
         options: &JaasOptions,
     ) -> Result<OAuthClient, SecurityConfigError> {
-        built_in_class(config, LOGIN_HANDLER, &["OAuthBearerLoginCallbackHandler"])?;
+        let (config, options) = &match Strimzi::of(config, options, LOGIN_HANDLER, strimzi::LOGIN_HANDLER) {
+            Some(strimzi) => (strimzi.login_config()?, strimzi.jaas_options()),
+            None => {
+                built_in_class(config, LOGIN_HANDLER, &["OAuthBearerLoginCallbackHandler"])?;
+                (config.clone(), options.clone())
+            }
+        };
         built_in_class(
             config,
             VALIDATOR,
@@ -104,10 +111,17 @@ impl ClientMechanism for OAuthClient {
                 }
                 TokenSource::Provider(token) => token.borrow().clone(),
             };
-            let exchange: Box<dyn ClientExchange> = Box::new(Exchange { is_rejected: false });
-            Ok((exchange, first_message(&token.text, &self.extensions)))
+            Ok(begin_exchange(&token.text, &self.extensions))
         })
     }
+}
+
+/// The client's side of a login with `token`, and its first message.
+pub(super) fn begin_exchange(
+    token: &str,
+    extensions: &BTreeMap<String, String>,
+) -> (Box<dyn ClientExchange>, Bytes) {
+    (Box::new(Exchange { is_rejected: false }), first_message(token, extensions))
 }
 
 struct Exchange {
@@ -125,7 +139,7 @@ impl ClientExchange for Exchange {
     }
 }
 
-fn failure(message: String) -> AuthenticationError {
+pub(super) fn failure(message: String) -> AuthenticationError {
     AuthenticationError { detail: message.clone(), message }
 }
 

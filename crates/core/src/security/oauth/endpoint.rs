@@ -50,7 +50,17 @@ impl Endpoint {
         key: &str,
         options: &JaasOptions,
     ) -> Result<Endpoint, SecurityConfigError> {
-        let url = allowed(config, key, ALLOWED_URLS)?;
+        Endpoint::at(env, config, key, allowed(config, key, ALLOWED_URLS)?, options).await
+    }
+
+    /// [`Endpoint::new`] for a `url` that needs no allow-list.
+    pub(super) async fn at(
+        env: &Env,
+        config: &ListenerConfig,
+        key: &str,
+        url: &str,
+        options: &JaasOptions,
+    ) -> Result<Endpoint, SecurityConfigError> {
         match url.split_once(':') {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("file") => {
                 let path = file_path(rest)
@@ -65,12 +75,30 @@ impl Endpoint {
         matches!(self, Endpoint::File(_))
     }
 
-    pub(super) async fn get(&self) -> Result<Bytes, FetchError> {
-        match self {
-            Endpoint::File(file) => file.read().await,
-            Endpoint::Http(http) => http.get().await,
+    /// `accept` and `authorization` apply to HTTP.
+    pub(super) async fn get(
+        &self,
+        accept: &str,
+        authorization: Option<&Authorization>,
+    ) -> Result<Bytes, FetchError> {
+        match (self, authorization) {
+            (Endpoint::File(file), _) => file.read().await,
+            (Endpoint::Http(http), None) => http.get(accept, None).await,
+            (Endpoint::Http(http), Some(Authorization::Header(header))) => {
+                http.get(accept, Some(header)).await
+            }
+            (Endpoint::Http(http), Some(Authorization::TokenFile(file))) => {
+                http.get(accept, Some(&format!("Bearer {}", file.read_text().await?))).await
+            }
         }
     }
+}
+
+/// How a request authenticates.
+pub(super) enum Authorization {
+    Header(String),
+    /// Kubernetes replaces a service account's token before it expires.
+    TokenFile(SourceFile),
 }
 
 impl fmt::Display for Endpoint {
@@ -95,7 +123,12 @@ impl SourceFile {
         config: &ListenerConfig,
         key: &str,
     ) -> Result<SourceFile, SecurityConfigError> {
-        Ok(SourceFile { env: env.clone(), path: allowed(config, key, ALLOWED_FILES)?.into() })
+        Ok(SourceFile::at(env, allowed(config, key, ALLOWED_FILES)?))
+    }
+
+    /// A file that needs no allow-list.
+    pub(super) fn at(env: &Env, path: &str) -> SourceFile {
+        SourceFile { env: env.clone(), path: path.into() }
     }
 
     async fn read(&self) -> Result<Bytes, FetchError> {

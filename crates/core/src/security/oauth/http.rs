@@ -1,6 +1,6 @@
 //! Requests to an OAuth provider.
 //!
-//! Redirects are not followed, so a request reaches only the URL on the allow-list, directly or through the operator's proxy.
+//! Redirects are not followed, so a request reaches only the URL that it names, directly or through the operator's proxy.
 
 use std::fmt;
 use std::io;
@@ -16,11 +16,14 @@ use super::endpoint::{CONTENT_BYTES_MAX, FetchError};
 use super::non_negative;
 use crate::config::{Layers, Props};
 use crate::env::Env;
-use crate::env::http_client::{HttpClient, HttpClientOptions, tls_error};
+use crate::env::http_client::{HttpClient, HttpClientOptions, WithErrorBody, tls_error};
 use crate::security::sasl::mechanism::JaasOptions;
 use crate::security::tls::{self, TlsContext, TlsUsage};
 use crate::security::{ListenerConfig, SecurityConfigError};
 
+pub(super) const JSON: &str = "application/json";
+/// Kubernetes responds with status 406 unless a request accepts the second type.
+pub(super) const KEY_SET_TYPES: &str = "application/json, application/jwk-set+json";
 /// Applies where `sasl.login.connect.timeout.ms` or `sasl.login.read.timeout.ms` is not set.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,31 +56,23 @@ impl HttpEndpoint {
         if authority.as_str() != authority.host() && authority.port().is_none() {
             return Err(invalid());
         }
-        let tls_settings = match url.scheme_str() {
-            Some("https") => tls_settings(config, options),
-            // Only a proxy can need TLS.
-            Some("http") => Props::new(),
+        let is_https = match url.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
             _ => return Err(invalid()),
         };
-        let limit = |key: &str| -> Result<Duration, SecurityConfigError> {
-            let ms = non_negative(config, key)?.filter(|ms| *ms > 0);
-            Ok(ms.map_or(DEFAULT_TIMEOUT, |ms| Duration::from_millis(ms.unsigned_abs())))
-        };
-        let options = HttpClientOptions {
-            tls: tls_context(env, config, tls_settings).await?.client_config(),
-            connect_timeout: limit("sasl.login.connect.timeout.ms")?,
-            read_timeout: limit("sasl.login.read.timeout.ms")?,
-            body_bytes_max: CONTENT_BYTES_MAX,
-        };
-        let client = env
-            .net
-            .http_client(options)
-            .map_err(|error| config.error(key, format!("cannot create an HTTP client: {error}")))?;
+        let client = new_client(env, config, is_https.then_some(options), "sasl.jaas.config").await?;
         Ok(HttpEndpoint { client, url })
     }
 
-    pub(super) async fn get(&self) -> Result<Bytes, FetchError> {
-        self.send(Request::builder().method("GET"), String::new()).await
+    pub(super) fn at(client: &Arc<dyn HttpClient>, url: &Uri) -> HttpEndpoint {
+        HttpEndpoint { client: Arc::clone(client), url: url.clone() }
+    }
+
+    pub(super) async fn get(&self, accept: &str, authorization: Option<&str>) -> Result<Bytes, FetchError> {
+        let request = Request::builder().method("GET").header(ACCEPT, accept);
+        let (status, body) = self.send(request, authorization, String::new()).await?;
+        check_status(status).map(|()| body)
     }
 
     pub(super) async fn post_form(
@@ -85,30 +80,73 @@ impl HttpEndpoint {
         form: String,
         authorization: Option<&str>,
     ) -> Result<Bytes, FetchError> {
-        let mut request =
-            Request::builder().method("POST").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (status, body) = self.send(form_request(), authorization, form).await?;
+        check_status(status).map(|()| body)
+    }
+
+    /// [`HttpEndpoint::post_form`] for a caller that needs the body of an error response.
+    pub(super) async fn post_form_with_status(
+        &self,
+        form: String,
+        authorization: Option<&str>,
+    ) -> Result<(StatusCode, Bytes), FetchError> {
+        self.send(form_request().extension(WithErrorBody), authorization, form).await
+    }
+
+    async fn send(
+        &self,
+        mut request: Builder,
+        authorization: Option<&str>,
+        body: String,
+    ) -> Result<(StatusCode, Bytes), FetchError> {
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        self.send(request, form).await
-    }
-
-    async fn send(&self, request: Builder, body: String) -> Result<Bytes, FetchError> {
         let request = request
             .uri(self.url.clone())
             .header(USER_AGENT, concat!("ottla/", env!("CARGO_PKG_VERSION")))
-            .header(ACCEPT, "application/json")
             .header(CACHE_CONTROL, "no-cache")
             .header(CONNECTION, "close")
             .body(body)
             .map_err(|error| FetchError::Permanent(format!("cannot build the request: {error}")))?;
-        let (status, body) = self.client.send(request).await.map_err(|error| match tls_error(&error) {
+        self.client.send(request).await.map_err(|error| match tls_error(&error) {
             Some(cause) => FetchError::Transient(tls::explain(cause)),
             None if error.kind() == io::ErrorKind::FileTooLarge => FetchError::Permanent(error.to_string()),
             None => FetchError::Transient(error.to_string()),
-        })?;
-        check_status(status).map(|()| body)
+        })
     }
+}
+
+fn form_request() -> Builder {
+    Request::builder()
+        .method("POST")
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .header(ACCEPT, JSON)
+}
+
+/// `tls_options` are the `ssl.*` options for an `https:` provider, and `tls_key` is the setting that has them.
+pub(super) async fn new_client(
+    env: &Env,
+    config: &ListenerConfig,
+    tls_options: Option<&JaasOptions>,
+    tls_key: &str,
+) -> Result<Arc<dyn HttpClient>, SecurityConfigError> {
+    // With `http:`, only a proxy can need TLS.
+    let tls_settings = tls_options.map(|options| tls_settings(config, options)).unwrap_or_default();
+    let limit = |key: &str| -> Result<Duration, SecurityConfigError> {
+        let ms = non_negative(config, key)?.filter(|ms| *ms > 0);
+        Ok(ms.map_or(DEFAULT_TIMEOUT, |ms| Duration::from_millis(ms.unsigned_abs())))
+    };
+    let tls = tls_context(env, config, tls_settings).await.map_err(|why| config.error(tls_key, why))?;
+    let options = HttpClientOptions {
+        tls: tls.client_config(),
+        connect_timeout: limit("sasl.login.connect.timeout.ms")?,
+        read_timeout: limit("sasl.login.read.timeout.ms")?,
+        body_bytes_max: CONTENT_BYTES_MAX,
+    };
+    env.net
+        .http_client(options)
+        .map_err(|error| config.error(tls_key, format!("cannot create an HTTP client: {error}")))
 }
 
 /// Leaves the query out, which may hold a secret.
@@ -135,23 +173,20 @@ fn tls_settings(config: &ListenerConfig, options: &JaasOptions) -> Props {
     settings
 }
 
-async fn tls_context(
-    env: &Env,
-    config: &ListenerConfig,
-    settings: Props,
-) -> Result<Arc<TlsContext>, SecurityConfigError> {
+async fn tls_context(env: &Env, config: &ListenerConfig, settings: Props) -> Result<Arc<TlsContext>, String> {
     let settings = ListenerConfig::new(Arc::new(Layers::new(settings)), config.listener());
     let usage = TlsUsage { accepts: false, connects: true, has_sasl: false };
     let for_task = env.clone();
-    let why = match env.tasks.run_blocking(move || TlsContext::new(&for_task, &settings, usage)).await {
-        Some(Ok(context)) => return Ok(context),
-        Some(Err(error)) => format!("option {} for HTTPS to the OAuth provider: {}", error.key, error.why),
-        None => "the node is shutting down".to_owned(),
-    };
-    Err(config.error("sasl.jaas.config", why))
+    match env.tasks.run_blocking(move || TlsContext::new(&for_task, &settings, usage)).await {
+        Some(Ok(context)) => Ok(context),
+        Some(Err(error)) => {
+            Err(format!("option {} for HTTPS to the OAuth provider: {}", error.key, error.why))
+        }
+        None => Err("the node is shutting down".to_owned()),
+    }
 }
 
-fn check_status(status: StatusCode) -> Result<(), FetchError> {
+pub(super) fn check_status(status: StatusCode) -> Result<(), FetchError> {
     let why = format!("the response has HTTP status {status}");
     match status.as_u16() {
         200 | 201 => Ok(()),

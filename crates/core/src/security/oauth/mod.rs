@@ -5,14 +5,18 @@
 //! anything that was fetched.
 
 mod assertion;
+mod claim_path;
 mod client;
 mod endpoint;
 mod http;
 mod key_cache;
 mod key_set;
 mod message;
+mod naming;
+pub mod oidc;
 mod retriever;
 mod server;
+mod strimzi;
 #[cfg(test)]
 mod test_provider;
 mod token;
@@ -20,7 +24,8 @@ mod validator;
 
 use std::sync::Arc;
 
-pub use self::validator::with_subject_claim_of;
+pub(crate) use self::validator::ClaimRules;
+use super::sasl::OtherListeners;
 use super::sasl::mechanism::{ClientMechanism, JaasOptions, ServerMechanism};
 use super::{ListenerConfig, SecurityConfigError};
 use crate::config::property::one_line;
@@ -29,6 +34,7 @@ use crate::env::Env;
 /// The package of Kafka's OAuth classes.
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
 const VALIDATOR: &str = "sasl.oauthbearer.jwt.validator.class";
 
 /// `config` has the mechanism's prefix, and `options` are those of its `OAuthBearerLoginModule`.
@@ -36,8 +42,9 @@ pub(super) async fn server(
     env: &Env,
     config: &ListenerConfig,
     options: &JaasOptions,
+    others: OtherListeners<'_>,
 ) -> Result<Arc<dyn ServerMechanism>, SecurityConfigError> {
-    Ok(Arc::new(server::OAuthServer::new(env, config, options).await?))
+    Ok(Arc::new(server::OAuthServer::new(env, config, options, others).await?))
 }
 
 /// Fails for Kafka's default setup, in which a listener has no key set and accepts unsigned tokens.
@@ -55,12 +62,11 @@ pub(super) fn require_key_set(config: &ListenerConfig) -> Result<(), SecurityCon
 
 /// True if a Java plug-in is meant to validate the tokens.
 pub(super) fn has_custom_validator(config: &ListenerConfig) -> bool {
-    let mut classes =
-        ["sasl.server.callback.handler.class", VALIDATOR].into_iter().filter_map(|key| config.text(key));
+    let mut classes = [SERVER_HANDLER, VALIDATOR].into_iter().filter_map(|key| config.text(key));
     classes.any(|class| !class.starts_with("org.apache.kafka."))
 }
 
-/// The login of this node. The arguments are those of [`server`].
+/// The login of this node. `config` and `options` are those of [`server`].
 pub(super) async fn client(
     env: &Env,
     config: &ListenerConfig,

@@ -112,9 +112,10 @@ impl Retriever {
                 None
             }
         };
-        let form: Vec<String> =
-            fields.iter().map(|(name, value)| format!("{name}={}", form_encode(value))).collect();
-        let response = self.endpoint.post_form(form.join("&"), authorization).await?;
+        let response = self
+            .endpoint
+            .post_form(form(fields.iter().map(|(name, value)| (*name, value.as_str()))), authorization)
+            .await?;
         let response: Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = ["access_token", "id_token"]
             .into_iter()
@@ -126,8 +127,15 @@ impl Retriever {
     }
 }
 
+/// Encodes a form or a query.
+pub(super) fn form<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let fields =
+        fields.into_iter().map(|(name, value)| format!("{}={}", form_encode(name), form_encode(value)));
+    fields.collect::<Vec<_>>().join("&")
+}
+
 /// Encodes a value of `application/x-www-form-urlencoded`.
-fn form_encode(value: &str) -> String {
+pub(super) fn form_encode(value: &str) -> String {
     let encode = |byte: u8| match byte {
         b' ' => "+".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) => char::from(byte).to_string(),

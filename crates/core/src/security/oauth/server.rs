@@ -6,18 +6,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::key_cache::KeyCache;
+use super::key_cache::{KeyCache, KeyOptions};
 use super::message::FirstMessage;
+use super::strimzi::{self, Strimzi};
 use super::token::Jwt;
 use super::validator::{ClaimRules, Identity};
-use super::{LOGIN_HANDLER, VALIDATOR, built_in_class, require_key_set};
+use super::{LOGIN_HANDLER, SERVER_HANDLER, VALIDATOR, built_in_class, require_key_set};
 use crate::config::property::one_line;
 use crate::env::net::BoxFuture;
 use crate::env::{Clock, Env};
+use crate::security::sasl::OtherListeners;
 use crate::security::sasl::mechanism::{
     AuthenticationError, JaasOptions, ServerExchange, ServerMechanism, ServerStep,
 };
-use crate::security::{ListenerConfig, Principal, SecurityConfigError};
+use crate::security::{ListenerConfig, SecurityConfigError};
 
 /// The challenge and the error message for every invalid token, as in Kafka. The reason goes only to the log.
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
@@ -35,27 +37,42 @@ impl OAuthServer {
         env: &Env,
         config: &ListenerConfig,
         options: &JaasOptions,
+        others: OtherListeners<'_>,
     ) -> Result<OAuthServer, SecurityConfigError> {
-        let handlers = ["OAuthBearerValidatorCallbackHandler"];
-        let handler = built_in_class(config, "sasl.server.callback.handler.class", &handlers)?;
+        let strimzi = Strimzi::of(config, options, SERVER_HANDLER, strimzi::VALIDATOR_HANDLER);
+        let has_handler = strimzi.is_some()
+            || built_in_class(config, SERVER_HANDLER, &["OAuthBearerValidatorCallbackHandler"])?.is_some();
         built_in_class(config, VALIDATOR, &["DefaultJwtValidator", "BrokerJwtValidator"])?;
         // Kafka logs in on every listener, so configurations name a login handler also where no node connects.
         let logins = [
             "OAuthBearerLoginCallbackHandler",
             "internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
         ];
-        built_in_class(config, LOGIN_HANDLER, &logins)?;
+        if config.text(LOGIN_HANDLER) != Some(strimzi::LOGIN_HANDLER) {
+            built_in_class(config, LOGIN_HANDLER, &logins)?;
+        }
+        let (config, options) = &match &strimzi {
+            Some(strimzi) => (strimzi.listener_config()?, strimzi.jaas_options()),
+            None => (config.clone(), options.clone()),
+        };
         require_key_set(config)?;
         let unsecured = options.keys().find(|option| option.starts_with("unsecuredValidator"));
-        if let (None, Some(option)) = (handler, unsecured) {
+        if let (false, Some(option)) = (has_handler, unsecured) {
             let why = format!(
                 "the option {} configures unsigned tokens, which are not supported",
                 one_line(option)
             );
             return Err(config.error("sasl.jaas.config", why));
         }
-        let rules = ClaimRules::new(config)?;
-        let keys = KeyCache::start(env, config, options).await?;
+        let mut rules = ClaimRules::new(config)?;
+        let mut keys = KeyOptions::new(env, config, !others.have_other_logins)?;
+        let followed: Vec<&ClaimRules> = others.followed.iter().filter_map(|it| it.claim_rules()).collect();
+        rules.follow(config, &followed);
+        if let Some(strimzi) = &strimzi {
+            strimzi.adjust_rules(&mut rules)?;
+            strimzi.adjust_keys(env, &mut keys)?;
+        }
+        let keys = KeyCache::start(env, config, options, keys).await?;
         Ok(OAuthServer(Arc::new(TokenValidator { clock: Arc::clone(&env.clock), keys, rules })))
     }
 }
@@ -63,6 +80,10 @@ impl OAuthServer {
 impl ServerMechanism for OAuthServer {
     fn begin(&self) -> Box<dyn ServerExchange> {
         Box::new(Exchange { validator: Arc::clone(&self.0), rejection: None })
+    }
+
+    fn claim_rules(&self) -> Option<&ClaimRules> {
+        Some(&self.0.rules)
     }
 }
 
@@ -101,18 +122,18 @@ impl ServerExchange for Exchange {
                     return Ok(ServerStep::Challenge(Bytes::from_static(INVALID_TOKEN.as_bytes())));
                 }
             };
-            if let Some(requested) = first.authorization_id.filter(|id| *id != identity.subject) {
+            if let Some(requested) = first.authorization_id.filter(|id| id != identity.principal.name()) {
                 let message = format!(
                     "Authentication failed: Client requested an authorization id ({}) that is different from the token's \
                      principal name ({})",
                     one_line(&requested),
-                    one_line(&identity.subject)
+                    one_line(identity.principal.name())
                 );
                 return Err(AuthenticationError { detail: message.clone(), message });
             }
             Ok(ServerStep::Authenticated {
                 response: Bytes::new(),
-                principal: Principal::user(&identity.subject),
+                principal: identity.principal,
                 expires_at: Some(identity.expires_at),
             })
         })

@@ -33,7 +33,9 @@ fn publish(provider: &Provider, keys: &[Value]) {
 
 async fn start(provider: &Provider, more: &[(&str, &str)]) -> Result<OAuthServer, String> {
     let config = config(&[&SMALLEST[..], more].concat());
-    OAuthServer::new(&provider.env, &config, &JaasOptions::new()).await.map_err(|error| error.to_string())
+    OAuthServer::new(&provider.env, &config, &JaasOptions::new(), OtherListeners::default())
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// A listener that trusts one P-256 key with the id `k`.
@@ -227,7 +229,10 @@ async fn only_allowed_urls_are_fetched_and_their_content_stays_out_of_errors() {
     let provider = Provider::new();
     for allowed in ["", "*", "http://provider.test:8080/"] {
         let config = config_allowing(&SMALLEST, allowed);
-        let error = OAuthServer::new(&provider.env, &config, &JaasOptions::new()).await.err().unwrap();
+        let error = OAuthServer::new(&provider.env, &config, &JaasOptions::new(), OtherListeners::default())
+            .await
+            .err()
+            .unwrap();
         assert!(error.why.contains("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls="), "{error}");
     }
     assert!(provider.requests().is_empty());
@@ -275,6 +280,41 @@ async fn keys_outlast_an_outage_and_a_revoked_key_is_dropped() {
     assert!(log_in(&server, &token).await.is_err());
     drop(server);
     provider.env.tasks.ended().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_other_logins_starts_while_the_provider_is_down() {
+    let (provider, key) = (Provider::new(), SigningKey::ec("P-256"));
+    let others = OtherListeners { followed: &[], have_other_logins: true };
+    let server =
+        OAuthServer::new(&provider.env, &config(&SMALLEST), &JaasOptions::new(), others).await.unwrap();
+    let token = key.token("k", &json!({}));
+    assert!(log_in(&server, &token).await.unwrap_err().contains("has not been loaded"));
+    publish(&provider, &[key.jwk("k")]);
+    sleep(Duration::from_secs(11)).await;
+    assert_eq!(log_in(&server, &token).await.unwrap(), "User:alice");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_key_set_request_has_the_current_token_of_a_file() {
+    let (provider, key) = (Provider::new(), SigningKey::ec("P-256"));
+    publish(&provider, &[key.jwk("k")]);
+    let path = provider.write("token", "first\n");
+    let setting = [("oauthbearer.jwks.endpoint.token.file", path.as_str())];
+    let server = start(&provider, &setting).await.unwrap();
+    provider.write("token", "second");
+    assert!(log_in(&server, &key.token("unknown", &json!({}))).await.is_err());
+    let requests = provider.requests();
+    assert!(
+        requests[0].contains("authorization: Bearer first\r\n")
+            && requests[0].contains("application/jwk-set+json")
+    );
+    assert!(requests[1].contains("authorization: Bearer second\r\n"));
+
+    let unlisted = config_allowing(&[&SMALLEST[..], &setting].concat(), URL);
+    let error =
+        OAuthServer::new(&provider.env, &unlisted, &JaasOptions::new(), OtherListeners::default()).await;
+    assert!(error.err().unwrap().why.contains("allowed.files"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -329,7 +369,7 @@ async fn https_trusts_the_certificates_in_the_jaas_options() {
     let config = config(&[&SMALLEST[..], &more].concat());
     for (truststore, is_trusted) in [("ca.pem", true), ("other-ca.pem", false)] {
         let options = JaasOptions::from([("ssl.truststore.location".to_owned(), fixture(truststore))]);
-        let error = OAuthServer::new(&env, &config, &options).await.err();
+        let error = OAuthServer::new(&env, &config, &options, OtherListeners::default()).await.err();
         assert_eq!(error.is_none(), is_trusted, "{error:?}");
         assert!(error.is_none_or(|error| error.why.contains("certificate is not trusted")));
     }

@@ -4,45 +4,41 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::claim_path::ClaimPath;
+use super::naming::{GROUPS_CLAIM, GroupsClaim, Naming, SUBJECT_CLAIM, UserClaim};
 use super::non_negative;
 use super::token::{JsonObject, time_claim};
 use crate::config::property::one_line;
-use crate::security::{ListenerConfig, SecurityConfigError};
+use crate::security::{ListenerConfig, Principal, SecurityConfigError};
 use crate::types::Ms;
 
-const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
-const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
-const SUBJECT_CLAIM: &str = "sasl.oauthbearer.sub.claim.name";
-
-/// Gives the HTTP listener `own` the subject claim of the first of `listeners` that accepts the same issuer. A user would otherwise get
-/// another principal, and escape a DENY, wherever the HTTP listener has its own audience or key set.
-pub fn with_subject_claim_of(own: ListenerConfig, listeners: &[ListenerConfig]) -> ListenerConfig {
-    let of_tokens = |config: &ListenerConfig| config.of_mechanism("OAUTHBEARER");
-    let issuer = of_tokens(&own).text(ISSUER).map(str::to_owned);
-    let has_same_issuer = |other: &ListenerConfig| {
-        issuer.as_deref().zip(other.text(ISSUER)).is_none_or(|(own, other)| own == other)
-    };
-    match listeners.iter().map(of_tokens).find(has_same_issuer) {
-        Some(other) => own.borrowing(SUBJECT_CLAIM, &other),
-        None => own,
-    }
-}
+pub(super) const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+pub(super) const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const SCOPE_CLAIM: &str = "sasl.oauthbearer.scope.claim.name";
 
 /// What a listener requires of a token's claims.
-pub(super) struct ClaimRules {
+pub(crate) struct ClaimRules {
     /// Empty only with `sasl.oauthbearer.allow.unverified.audience`.
     audiences: Vec<String>,
     /// `None` only with `sasl.oauthbearer.allow.unverified.issuer`.
     issuer: Option<String>,
     clock_skew_ms: Ms,
-    subject_claim: String,
-    scope_claim: String,
+    pub(super) naming: Naming,
+    /// `None` if the scope is not checked.
+    pub(super) scope_claim: Option<String>,
+    pub(super) requires_issue_time: bool,
+    /// Whether the claim `typ` or `token_type` must be `Bearer`, which tells Keycloak's access tokens from its ID tokens.
+    pub(super) requires_bearer_type: bool,
 }
 
 /// What a valid token proves.
 pub(super) struct Identity {
-    pub(super) subject: String,
+    pub(super) principal: Principal,
     pub(super) expires_at: Ms,
+}
+
+pub(super) fn clock_skew_ms(config: &ListenerConfig) -> Result<Ms, SecurityConfigError> {
+    Ok(non_negative(config, "sasl.oauthbearer.clock.skew.seconds")?.unwrap_or(0).saturating_mul(1000))
 }
 
 impl ClaimRules {
@@ -69,35 +65,59 @@ impl ClaimRules {
                 }
             }
         }
-        let claim_name = |key: &str| {
-            config
-                .text(key)
-                .map(str::to_owned)
-                .ok_or_else(|| config.error(key, "the name of a claim must not be empty"))
-        };
-        let skew_seconds = non_negative(config, "sasl.oauthbearer.clock.skew.seconds")?.unwrap_or(0);
+        let scope_claim = config.text(SCOPE_CLAIM);
+        let scope_claim =
+            scope_claim.ok_or_else(|| config.error(SCOPE_CLAIM, "the name of a claim must not be empty"))?;
         Ok(ClaimRules {
             audiences,
             issuer,
-            clock_skew_ms: skew_seconds.saturating_mul(1000),
-            subject_claim: claim_name(SUBJECT_CLAIM)?,
-            scope_claim: claim_name("sasl.oauthbearer.scope.claim.name")?,
+            clock_skew_ms: clock_skew_ms(config)?,
+            naming: Naming::new(config)?,
+            scope_claim: Some(scope_claim.to_owned()),
+            requires_issue_time: true,
+            requires_bearer_type: false,
         })
     }
 
+    /// Takes the claims for the user and the groups from the first of `listeners` that accepts the same issuer, unless the HTTP listener
+    /// of `config` sets them with its own prefix. A user would otherwise escape a DENY wherever that listener has its own audience or key set.
+    pub(super) fn follow(&mut self, config: &ListenerConfig, listeners: &[&ClaimRules]) {
+        let has_same_issuer =
+            |other: &&&ClaimRules| self.issuer.as_deref().is_none_or(|it| other.accepts_issuer(it));
+        let Some(other) = listeners.iter().find(has_same_issuer) else { return };
+        if !config.is_own(SUBJECT_CLAIM) {
+            self.naming.user.clone_from(&other.naming.user);
+        }
+        if !config.is_own(GROUPS_CLAIM) {
+            self.naming.groups.clone_from(&other.naming.groups);
+        }
+    }
+
+    pub(crate) fn accepts_issuer(&self, issuer: &str) -> bool {
+        self.issuer.as_deref().is_none_or(|expected| expected == issuer)
+    }
+
     pub(super) fn for_fuzzing() -> ClaimRules {
+        let groups = ClaimPath::parse("a.groups")
+            .ok()
+            .map(|path| GroupsClaim { path, delimiter: Some(",".to_owned()) });
         ClaimRules {
             audiences: vec!["a".to_owned()],
             issuer: Some("i".to_owned()),
             clock_skew_ms: 30_000,
-            subject_claim: "sub".to_owned(),
-            scope_claim: "scope".to_owned(),
+            naming: Naming {
+                user: vec![UserClaim { path: ClaimPath::name("sub"), prefix: String::new() }],
+                groups,
+            },
+            scope_claim: Some("scope".to_owned()),
+            requires_issue_time: true,
+            requires_bearer_type: false,
         }
     }
 
     /// The error is for the log.
     pub(super) fn check(&self, claims: &JsonObject, now: Ms) -> Result<Identity, String> {
-        let expires_at = self.check_times(claims, now)?;
+        let expires_at = check_times(claims, now, self.clock_skew_ms)?;
         let claim = |name: &str| claims.get(name).unwrap_or(&Value::Null);
         let shown = |name: &str| one_line(&claim(name).to_string());
         if self.issuer.as_ref().is_some_and(|issuer| claim("iss") != issuer) {
@@ -114,42 +134,45 @@ impl ClaimRules {
                 .map(str::trim)
                 .is_some_and(|scope| !scope.is_empty() && seen.insert(scope.to_owned()))
         };
-        if !members(claim(&self.scope_claim)).iter().all(is_scope) {
-            return Err(format!("the token's {} claim has an empty or duplicated scope", self.scope_claim));
+        if let Some(name) =
+            self.scope_claim.as_ref().filter(|name| !members(claim(name)).iter().all(is_scope))
+        {
+            return Err(format!("the token's {name} claim has an empty or duplicated scope"));
         }
-        // Java trims only ASCII, so a name that ends in another kind of space stays a different user.
-        let subject =
-            claim(&self.subject_claim).as_str().map(str::trim_ascii).filter(|name| !name.is_empty());
-        let subject = subject
-            .ok_or_else(|| format!("the token has no {} claim that names a user", self.subject_claim))?;
-        Ok(Identity { subject: subject.to_owned(), expires_at })
-    }
-
-    /// Returns the expiry.
-    fn check_times(&self, claims: &JsonObject, now: Ms) -> Result<Ms, String> {
-        let required =
-            |name| time_claim(claims, name)?.ok_or_else(|| format!("the token has no {name} claim"));
-        let (expires_at, issued_at) = (required("exp")?, required("iat")?);
-        let not_before = time_claim(claims, "nbf")?.unwrap_or(0);
-        let skew = format_args!("sasl.oauthbearer.clock.skew.seconds is {}", self.clock_skew_ms / 1000);
-        if now.saturating_sub(self.clock_skew_ms) >= expires_at {
-            return Err(format!("the token expired {} s ago; {skew}", (now - expires_at) / 1000));
+        let kind = claims.get("typ").or_else(|| claims.get("token_type"));
+        if self.requires_bearer_type && kind.is_none_or(|kind| kind != "Bearer") {
+            return Err("the token has no typ claim with the value Bearer, and oauth.check.access.token.type is not false".to_owned());
         }
-        if now.saturating_add(self.clock_skew_ms) < not_before {
-            return Err(format!(
-                "the token is not valid for another {} s; {skew}",
-                not_before.saturating_sub(now) / 1000
-            ));
+        if self.requires_issue_time && claim("iat").is_null() {
+            return Err("the token has no iat claim".to_owned());
         }
-        if expires_at < issued_at.max(not_before) {
-            return Err("the token expires before its iat or nbf claim".to_owned());
-        }
-        Ok(expires_at)
+        Ok(Identity { principal: self.naming.principal(claims)?, expires_at })
     }
 }
 
+/// Returns the expiry.
+pub(super) fn check_times(claims: &JsonObject, now: Ms, skew_ms: Ms) -> Result<Ms, String> {
+    let expires_at = time_claim(claims, "exp")?.ok_or("the token has no exp claim")?;
+    let (issued_at, not_before) =
+        (time_claim(claims, "iat")?.unwrap_or(0), time_claim(claims, "nbf")?.unwrap_or(0));
+    let skew = format_args!("sasl.oauthbearer.clock.skew.seconds is {}", skew_ms / 1000);
+    if now.saturating_sub(skew_ms) >= expires_at {
+        return Err(format!("the token expired {} s ago; {skew}", (now - expires_at) / 1000));
+    }
+    if now.saturating_add(skew_ms) < not_before {
+        return Err(format!(
+            "the token is not valid for another {} s; {skew}",
+            not_before.saturating_sub(now) / 1000
+        ));
+    }
+    if expires_at < issued_at.max(not_before) {
+        return Err("the token expires before its iat or nbf claim".to_owned());
+    }
+    Ok(expires_at)
+}
+
 /// The members of a claim that is one string or an array.
-fn members(claim: &Value) -> &[Value] {
+pub(super) fn members(claim: &Value) -> &[Value] {
     match claim {
         Value::Array(members) => members,
         Value::String(_) => std::slice::from_ref(claim),

@@ -48,6 +48,15 @@ impl Login {
         Login { principal, mechanism: "SSL", expires_at: None, scram: None }
     }
 
+    /// A login through OpenID Connect, which lasts as long as its token.
+    pub fn of_single_sign_on(principal: Principal, expires_at: Option<Ms>) -> Login {
+        Login { principal, mechanism: "OIDC", expires_at, scram: None }
+    }
+
+    pub fn expires_at(&self) -> Option<Ms> {
+        self.expires_at
+    }
+
     pub fn is_by_certificate(&self) -> bool {
         self.mechanism == "SSL"
     }
@@ -101,6 +110,10 @@ impl SaslServer {
 
     pub fn accepts_token(&self) -> bool {
         self.find("OAUTHBEARER").is_some()
+    }
+
+    pub fn accepts_tokens_of(&self, issuer: &str) -> bool {
+        self.claim_rules().is_some_and(|rules| rules.accepts_issuer(issuer))
     }
 
     /// Tries PLAIN and SCRAM, as far as they are enabled. SCRAM costs a key derivation, so the caller limits the rate.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::env::net::BoxFuture;
 use crate::schema::metadata::UserScramCredentialRecord;
 use crate::security::Principal;
+use crate::security::oauth::ClaimRules;
 use crate::types::Ms;
 
 /// The options of a JAAS login module. The values may be secrets.
@@ -42,6 +43,11 @@ pub(super) fn quoted(text: &str) -> String {
 /// The server's side of a mechanism on one listener.
 pub(crate) trait ServerMechanism: Send + Sync {
     fn begin(&self) -> Box<dyn ServerExchange>;
+
+    /// `None` unless the mechanism is OAUTHBEARER.
+    fn claim_rules(&self) -> Option<&ClaimRules> {
+        None
+    }
 }
 
 /// One authentication of one client.

@@ -41,6 +41,15 @@ pub struct SaslServer {
     verified: VerifiedPasswords,
 }
 
+/// What OAUTHBEARER on one listener needs to know about the rest of the node.
+#[derive(Clone, Copy, Default)]
+pub struct OtherListeners<'a> {
+    /// The listeners from which this one takes the claims for the user and the groups.
+    pub followed: &'a [Arc<SaslServer>],
+    /// True if some clients log in without a token. A provider that is down must not stop the node for them.
+    pub have_other_logins: bool,
+}
+
 struct EnabledMechanism {
     name: &'static str,
     server: Arc<dyn ServerMechanism>,
@@ -53,6 +62,16 @@ impl SaslServer {
         env: &Env,
         config: &ListenerConfig,
         image: Arc<ArcSwap<MetadataImage>>,
+    ) -> Result<Arc<SaslServer>, SecurityConfigError> {
+        SaslServer::among(env, config, image, OtherListeners::default()).await
+    }
+
+    /// [`SaslServer::new`] for one of a node's listeners.
+    pub async fn among(
+        env: &Env,
+        config: &ListenerConfig,
+        image: Arc<ArcSwap<MetadataImage>>,
+        others: OtherListeners<'_>,
     ) -> Result<Arc<SaslServer>, SecurityConfigError> {
         let (mut enabled, mut leftovers) = (Vec::new(), Vec::new());
         for mechanism in settings::enabled_mechanisms(config) {
@@ -79,7 +98,7 @@ impl SaslServer {
                     Arc::new(server.map_err(|e| config.error("sasl.enabled.mechanisms", e.to_string()))?)
                 }
                 Mechanism::OAuthBearer => {
-                    oauth::server(env, &config, &login.options(ModuleKind::OAuthBearer)?).await?
+                    oauth::server(env, &config, &login.options(ModuleKind::OAuthBearer)?, others).await?
                 }
                 #[cfg(feature = "gssapi")]
                 Mechanism::Gssapi => gssapi::server(env, &config, &login).await?,
@@ -120,6 +139,10 @@ impl SaslServer {
         self.receive_bytes_max
     }
 
+    pub(super) fn claim_rules(&self) -> Option<&oauth::ClaimRules> {
+        self.find("OAUTHBEARER")?.server.claim_rules()
+    }
+
     fn find(&self, name: &str) -> Option<&EnabledMechanism> {
         self.enabled.iter().find(|mechanism| mechanism.name == name)
     }
@@ -127,7 +150,7 @@ impl SaslServer {
 
 /// Fails for a mechanism that is enabled but has nothing to check credentials against. Leaving it out admits no additional client.
 ///
-/// A mechanism that is set up and fails, as with an unreachable key set or a Java plug-in, has users. It passes here and stops the start.
+/// A mechanism that is set up and fails, as with a missing key set file or a Java plug-in, has users. It passes here and stops the start.
 fn check_is_set_up(
     config: &ListenerConfig,
     mechanism: Mechanism,

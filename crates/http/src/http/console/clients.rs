@@ -58,7 +58,7 @@ impl ClientPool {
 
     /// Closes the idle connections of a user who has logged out.
     pub(super) fn close_all_of(&self, principal: &Principal) {
-        self.0.lock().idle.retain(|it| it.user.principal != *principal);
+        self.0.lock().idle.retain(|it| it.user.principal.text() != principal.text());
     }
 
     /// Returns when the next client expires.

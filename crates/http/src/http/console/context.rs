@@ -57,6 +57,10 @@ impl ConsoleSession {
         }
     }
 
+    pub(super) fn claimed_groups(&self) -> &[Arc<str>] {
+        self.user.principal.claimed_groups()
+    }
+
     pub(super) fn now(&self) -> Ms {
         self.env.clock.now()
     }

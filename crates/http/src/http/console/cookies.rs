@@ -32,6 +32,8 @@ pub(super) struct Cookies {
     pub(super) session: Cookie,
     /// Holds the CSRF token of the login form, which has no session yet.
     pub(super) login: Cookie,
+    /// Ties a single sign-on to its browser. It alone is sent when the provider's site leads back to the console.
+    pub(super) sso: Cookie,
 }
 
 impl Cookies {
@@ -39,14 +41,23 @@ impl Cookies {
     pub(super) fn new(node_id: NodeId, port: u16, has_tls: bool) -> Cookies {
         // With this prefix, neither a sibling domain nor a page without TLS can set the cookie.
         let prefix = if has_tls { "__Host-" } else { "" };
-        let cookie = |kind| Cookie { name: format!("{prefix}ottla-{kind}-{node_id}-{port}"), has_tls };
-        Cookies { session: cookie("session"), login: cookie("login") }
+        let cookie = |kind, same_site| Cookie {
+            name: format!("{prefix}ottla-{kind}-{node_id}-{port}"),
+            has_tls,
+            same_site,
+        };
+        Cookies {
+            session: cookie("session", "Strict"),
+            login: cookie("login", "Strict"),
+            sso: cookie("sso", "Lax"),
+        }
     }
 }
 
 pub(super) struct Cookie {
     name: String,
     has_tls: bool,
+    same_site: &'static str,
 }
 
 impl Cookie {
@@ -66,11 +77,17 @@ impl Cookie {
     pub(super) fn set(&self, request: &HeaderMap, response: &mut Response, token: Option<&str>) {
         // A proxy may have terminated TLS.
         let is_https = request.get(header::ORIGIN).is_some_and(|it| it.as_bytes().starts_with(b"https://"));
+        self.set_secure(is_https, response, token);
+    }
+
+    /// [`Cookie::set`] for a caller that knows whether the browser uses HTTPS.
+    pub(super) fn set_secure(&self, is_https: bool, response: &mut Response, token: Option<&str>) {
         let cookie = format!(
-            "{}={}; Path={}; HttpOnly; SameSite=Strict{}{}",
+            "{}={}; Path={}; HttpOnly; SameSite={}{}{}",
             self.name,
             token.unwrap_or_default(),
             if self.has_tls { "/" } else { HOME },
+            self.same_site,
             if self.has_tls || is_https { "; Secure" } else { "" },
             if token.is_none() { "; Max-Age=0" } else { "" },
         );

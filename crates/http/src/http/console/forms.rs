@@ -53,6 +53,10 @@ impl FormFields {
         FormFields(form_urlencoded::parse(encoded).into_owned().collect())
     }
 
+    pub(super) fn single(name: &str, value: &str) -> FormFields {
+        FormFields([(name.to_owned(), value.to_owned())].into())
+    }
+
     /// The first value of a field.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next()

@@ -22,6 +22,7 @@ use super::forms::{self, PAGE_FORM};
 use super::guards::{self, Rejection};
 use super::login::{LOGIN_PATH, LOGOUT_PATH};
 use super::sessions::Session;
+use super::sso::CALLBACK_PATH;
 use super::{Backend, Console, ConsoleSession, HOME, pages};
 use crate::http::access::Client;
 use crate::http::login_methods::requires_login;
@@ -103,7 +104,7 @@ impl Console {
         guards::check_origin(&head.method, &head.headers)?;
         let visit = Visit { console: self, backend: self.running_backend()?, client, head: &head };
         let is_logout = head.uri.path() == LOGOUT_PATH && head.method == Method::POST;
-        if !requires_login(&visit.backend.broker, &self.authenticator) {
+        if self.sso.is_none() && !requires_login(&visit.backend.broker, &self.authenticator) {
             visit.check_may_be_anonymous()?;
             if is_logout || head.uri.path() == LOGIN_PATH {
                 return Ok(Redirect::to(HOME).into_response());
@@ -113,10 +114,20 @@ impl Console {
         if head.uri.path() == LOGIN_PATH {
             return visit.log_in(body).await;
         }
-        match visit.session() {
+        if let Some(sso) = self.sso.as_ref().filter(|_| head.uri.path() == CALLBACK_PATH) {
+            return visit.complete_sso(sso).await;
+        }
+        let mut session = visit.session();
+        if let Some(found) = session.as_ref().filter(|it| it.sso.is_some() && !is_logout) {
+            self.refresh_if_due(found).await;
+            // The refresh may have ended the session.
+            session = visit.session();
+        }
+        match session {
             None if !is_logout && visit.is_admitted_without_login() => visit.open_page(None, body).await,
             None => Ok(visit.ask_to_log_in()),
             Some(session) if is_logout => visit.log_out(&session, body).await,
+            Some(session) if visit.awaits_refresh(&session) => Ok(visit.report_pending_refresh()),
             Some(session) => visit.open_page(Some(&session), body).await,
         }
     }
@@ -180,7 +191,7 @@ impl Visit<'_> {
             Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "Open the console of a broker", why)
         })?;
         let (principal, csrf_token) = match session {
-            Some(session) => (session.login.principal.clone(), session.csrf_token.clone()),
+            Some(session) => (session.login().principal, session.csrf_token.clone()),
             None => {
                 let token = new_token(&console.env.seeds)?;
                 (Principal::user("ANONYMOUS"), console.open_csrf_token.get_or_init(|| token).clone())

@@ -11,6 +11,7 @@ use super::forms::{self, FormFields, LOGIN_FORM};
 use super::gate::Visit;
 use super::guards::{Rejection, local_target, wants_page};
 use super::sessions::Session;
+use super::sso::continue_at;
 use super::{HOME, pages};
 use crate::http::authenticator::{Credential, LoginError};
 use crate::http::login_limit::ATTEMPT_INTERVAL;
@@ -34,6 +35,11 @@ const NO_METHOD_ON_CONTROLLER: &str = "This node is only a controller, and has n
                                        /console on the HTTP listener of a broker. To log in here, set the trust store and the mapping \
                                        rules, or the SASL mechanisms, with the prefix listener.name.http.";
 
+const NO_SSO: &str = "Single sign-on is configured, but not offered. It needs a client listener with OAUTHBEARER for the provider's \
+                      tokens, or an authorizer on a broker, and a client certificate if the listeners require one.";
+const PENDING_REFRESH: &str = "Your token has expired, and the single sign-on provider is not available. Your session continues once it \
+                               is back.";
+
 /// What the login page shows.
 pub(super) struct LoginView {
     pub(super) node_id: NodeId,
@@ -45,6 +51,8 @@ pub(super) struct LoginView {
     pub(super) error: Option<String>,
     pub(super) accepts_password: bool,
     pub(super) accepts_token: bool,
+    /// The host of the single sign-on provider, if that is offered.
+    pub(super) provider: Option<String>,
     /// The principal of the browser's TLS certificate.
     pub(super) certificate: Option<String>,
     /// Why no method is offered, or why the user is here again.
@@ -57,7 +65,25 @@ impl Visit<'_> {
         let (console, now) = (self.console, self.console.env.clock.now());
         let mut ids = console.cookies.session.tokens(&self.head.headers).filter(|_| self.is_confidential());
         let session = ids.find_map(|id| console.sessions.find(id, now))?;
-        self.methods().still_allow(&session.login).then_some(session)
+        let is_allowed = match &session.sso {
+            Some(sso) => sso.is_still_allowed(&console.authenticator, &self.methods()),
+            None => self.methods().still_allow(&session.login()),
+        };
+        is_allowed.then_some(session)
+    }
+
+    /// True if the session's token has expired, and has not been refreshed yet.
+    pub(super) fn awaits_refresh(&self, session: &Session) -> bool {
+        session.sso.is_some() && !session.login().is_valid(self.console.env.clock.now())
+    }
+
+    /// A browser gets the login page, so that its user can log in another way.
+    pub(super) fn report_pending_refresh(&self) -> Response {
+        if wants_page(&self.head.headers) && self.head.method != Method::POST {
+            return self.ask_to_log_in();
+        }
+        let detail = format!("{PENDING_REFRESH} Nothing was changed.");
+        Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "The session cannot be refreshed", detail).page()
     }
 
     /// The response to a request without a session.
@@ -81,14 +107,17 @@ impl Visit<'_> {
         let (methods, previous) = (self.methods(), self.session());
         let mut proceed = Redirect::to(local_target(fields.text("next"))).into_response();
         if self.head.method != Method::POST {
-            return if previous.is_some() {
+            if let Some(session) = &previous {
+                console.refresh_if_due(session).await;
+            }
+            return if self.session().is_some_and(|it| !self.awaits_refresh(&it)) {
                 Ok(proceed)
             } else {
                 self.login_page(&methods, &fields, StatusCode::OK, None)
             };
         }
         let failed = |status, why: &str| self.login_page(&methods, &fields, status, Some(why));
-        if methods.is_empty() {
+        if methods.is_empty() && !self.offers_sso(&methods) {
             return failed(StatusCode::FORBIDDEN, "The credentials were not checked.");
         }
         if !console.cookies.login.tokens(headers).any(|token| is_same_token(token, fields.text("csrf"))) {
@@ -96,6 +125,11 @@ impl Visit<'_> {
                 StatusCode::FORBIDDEN,
                 "The form has expired, or your browser blocks cookies. Try again.",
             );
+        }
+        if let Some(sso) =
+            console.sso.as_ref().filter(|_| fields.text("method") == "sso" && self.offers_sso(&methods))
+        {
+            return self.begin_sso(sso, &methods, &fields).await;
         }
         let credential = credential_of(&methods, &fields);
         let result =
@@ -119,20 +153,25 @@ impl Visit<'_> {
             return failed(StatusCode::UNAUTHORIZED, why);
         };
         previous.iter().for_each(|session| console.sessions.end(session));
-        let id = console.sessions.create(&console.env.seeds, login, console.env.clock.now())?;
+        let id = console.sessions.create(&console.env.seeds, login, None, console.env.clock.now())?;
         console.cookies.session.set(headers, &mut proceed, Some(&id));
         Ok(proceed)
     }
 
     /// Serves a POST to [`LOGOUT_PATH`]. It takes no share of the request limits, so that it works while they are used up.
-    pub(super) async fn log_out(&self, session: &Session, body: Body) -> Result<Response, Rejection> {
+    pub(super) async fn log_out(&self, session: &Arc<Session>, body: Body) -> Result<Response, Rejection> {
         let fields = forms::read(self.head, body, LOGIN_FORM).await?;
         if !is_same_token(&session.csrf_token, fields.text("csrf")) {
             return Err(Rejection::invalid_token());
         }
         self.console.sessions.end(session);
-        self.console.clients.close_all_of(&session.login.principal);
-        let mut response = Redirect::to(&format!("{LOGIN_PATH}?logged_out")).into_response();
+        self.console.clients.close_all_of(&session.login().principal);
+        let return_uri = self.callback_url(self.is_form_on_https());
+        let mut response =
+            match session.sso.as_ref().and_then(|sso| sso.log_out(self.console, session, &return_uri)) {
+                Some(url) => continue_at("Logging out", &url)?,
+                None => Redirect::to(&format!("{LOGIN_PATH}?logged_out")).into_response(),
+            };
         self.console.cookies.session.set(&self.head.headers, &mut response, None);
         Ok(response)
     }
@@ -144,14 +183,20 @@ impl Visit<'_> {
             || self.console.settings.allows_plaintext_login
     }
 
-    fn methods(&self) -> LoginMethods {
+    pub(super) fn offers_sso(&self, methods: &LoginMethods) -> bool {
+        let accepts_token =
+            methods.accepts_token() || methods.client_servers.iter().any(|it| it.accepts_token());
+        self.console.sso.is_some() && (accepts_token || methods.accepts_id_token)
+    }
+
+    pub(super) fn methods(&self) -> LoginMethods {
         match self.is_confidential() {
             true => LoginMethods::of(&self.backend.broker, &self.console.authenticator, self.client),
             false => LoginMethods::default(),
         }
     }
 
-    fn login_page(
+    pub(super) fn login_page(
         &self,
         methods: &LoginMethods,
         fields: &FormFields,
@@ -160,11 +205,14 @@ impl Visit<'_> {
     ) -> Result<Response, Rejection> {
         let (cookies, headers, config) =
             (&self.console.cookies, &self.head.headers, &self.backend.broker.config);
-        let notice = match methods.is_empty() {
+        let provider = self.console.sso.as_ref().filter(|_| self.offers_sso(methods));
+        let notice = match methods.is_empty() && provider.is_none() {
             true if !self.is_confidential() => Some(NEEDS_TLS),
             true if config.is_broker => Some(NO_METHOD),
             true => Some(NO_METHOD_ON_CONTROLLER),
             false if fields.get("logged_out").is_some() => Some("You have logged out."),
+            false if self.session().is_some_and(|it| self.awaits_refresh(&it)) => Some(PENDING_REFRESH),
+            false if self.console.sso.is_some() && provider.is_none() => Some(NO_SSO),
             false => cookies.session.tokens(headers).next().map(|_| "Your session has ended. Log in again."),
         };
         // An existing token is kept, so that the forms in other tabs stay valid.
@@ -180,6 +228,7 @@ impl Visit<'_> {
             error: error.map(str::to_owned),
             accepts_password: methods.accepts_password(),
             accepts_token: methods.accepts_token(),
+            provider: provider.map(|sso| sso.name().to_owned()),
             certificate: methods.certificate.as_ref().map(ToString::to_string),
             notice: notice.map(str::to_owned),
         };

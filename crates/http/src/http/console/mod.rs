@@ -14,6 +14,9 @@ pub(super) mod guards;
 mod login;
 mod pages;
 mod sessions;
+mod sso;
+mod sso_attempts;
+mod sso_session;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -28,6 +31,7 @@ use self::gate::Routers;
 pub(super) use self::guards::wants_page;
 use self::login::LoginView;
 use self::sessions::Sessions;
+pub use self::sso::SingleSignOn;
 use super::Authenticator;
 use crate::api::Broker;
 use crate::config::BrokerConfig;
@@ -63,6 +67,7 @@ pub struct Console {
     routers: OnceLock<Routers>,
     cookies: Cookies,
     sessions: Sessions,
+    sso: Option<SingleSignOn>,
     authenticator: Arc<Authenticator>,
     clients: Arc<ClientPool>,
     requests: Arc<Semaphore>,
@@ -80,6 +85,7 @@ impl Console {
         address: SocketAddr,
         monitor: &Arc<Monitor>,
         authenticator: &Arc<Authenticator>,
+        sso: Option<SingleSignOn>,
     ) -> Option<Arc<Console>> {
         let mut settings = http.console.clone()?;
         let has_tls = http.endpoint.scheme() == "https";
@@ -94,6 +100,7 @@ impl Console {
             routers: OnceLock::new(),
             cookies: Cookies::new(config.node_id, address.port(), has_tls),
             sessions: Sessions::new(settings.session_idle, settings.session_max),
+            sso,
             authenticator: Arc::clone(authenticator),
             clients: Arc::default(),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cookies::new_token;
+use super::sso_session::SsoSession;
 use crate::env::Seeds;
 use crate::security::lanes::Lanes;
 use crate::security::sasl::Login;
@@ -24,13 +25,27 @@ const REQUESTS_PER_SESSION_MAX: usize = 8;
 const REQUESTS_PER_USER_MAX: usize = super::REQUESTS_MAX / 2;
 
 pub(super) struct Session {
-    pub(super) login: Login,
+    /// A refresh replaces it with one for the same user.
+    login: Mutex<Login>,
+    pub(super) sso: Option<SsoSession>,
     pub(super) csrf_token: String,
     /// The limits of the session and of its user.
     pub(super) requests: [Arc<Semaphore>; 2],
     key: Key,
     created: Instant,
     last_used: Mutex<Instant>,
+}
+
+impl Session {
+    pub(super) fn login(&self) -> Login {
+        self.login.lock().clone()
+    }
+
+    pub(super) fn replace_login(&self, login: Login) {
+        let mut current = self.login.lock();
+        assert_eq!(current.principal.text(), login.principal.text(), "a session keeps its user");
+        *current = login;
+    }
 }
 
 /// The hash of a session id, so that the time of a lookup reveals nothing about other ids.
@@ -59,11 +74,18 @@ impl Sessions {
     }
 
     /// Returns the id of the new session. At a limit, it evicts the session that has been unused for longest.
-    pub(super) fn create(&self, seeds: &Seeds, login: Login, now: Ms) -> io::Result<String> {
+    pub(super) fn create(
+        &self,
+        seeds: &Seeds,
+        login: Login,
+        sso: Option<SsoSession>,
+        now: Ms,
+    ) -> io::Result<String> {
         let (id, csrf_token, created) = (new_token(seeds)?, new_token(seeds)?, Instant::now());
         let mut sessions = self.by_key.lock();
         sessions.retain(|_, session| self.is_valid(session, now));
-        let is_own = |session: &&Arc<Session>| session.login.principal == login.principal;
+        let is_own =
+            |session: &&Arc<Session>| session.login.lock().principal.text() == login.principal.text();
         let has_most = sessions.values().filter(is_own).count() >= SESSIONS_PER_USER_MAX;
         let candidates =
             sessions.values().filter(|it| if has_most { is_own(it) } else { sessions.len() >= SESSIONS_MAX });
@@ -77,12 +99,20 @@ impl Sessions {
         ];
         sessions.insert(
             key,
-            Arc::new(Session { login, csrf_token, requests, key, created, last_used: Mutex::new(created) }),
+            Arc::new(Session {
+                login: Mutex::new(login),
+                sso,
+                csrf_token,
+                requests,
+                key,
+                created,
+                last_used: Mutex::new(created),
+            }),
         );
         Ok(id)
     }
 
-    /// Finds a valid session, and counts that as its use.
+    /// Finds a valid session, and counts that as its use. Its login may have expired if a refresh can renew it.
     pub(super) fn find(&self, id: &str, now: Ms) -> Option<Arc<Session>> {
         let session = Arc::clone(self.by_key.lock().get(&key_of(id))?);
         if !self.is_valid(&session, now) {
@@ -100,7 +130,8 @@ impl Sessions {
     fn is_valid(&self, session: &Session, now: Ms) -> bool {
         session.created.elapsed() < self.age_max
             && session.last_used.lock().elapsed() < self.idle_max
-            && session.login.is_valid(now)
+            && (session.sso.as_ref().is_some_and(SsoSession::can_refresh)
+                || session.login.lock().is_valid(now))
     }
 }
 
@@ -114,7 +145,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn log_in(sessions: &Sessions, user: &str) -> String {
-        sessions.create(&Seeds::os(), Login::of_certificate(Principal::user(user)), 0).unwrap()
+        sessions.create(&Seeds::os(), Login::of_certificate(Principal::user(user)), None, 0).unwrap()
     }
 
     #[tokio::test(start_paused = true)]

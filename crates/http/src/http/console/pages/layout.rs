@@ -8,6 +8,7 @@ use super::assets::VERSION;
 use super::text::{Url, visible};
 use super::view::{Html, Notice, Page, Span, Tone};
 use crate::http::console::{ConsoleSession, LoginView};
+use crate::telemetry::text::counted;
 
 /// The label, the path and the icon of each section, and the prefix of all its paths.
 const SECTIONS: &[(&str, &str, &str, &str)] = &[
@@ -43,6 +44,9 @@ struct Sidebar<'a> {
     items: Vec<NavItem>,
     session: &'a ConsoleSession,
     principal: String,
+    /// The groups that the user's token names.
+    groups: Vec<String>,
+    group_count: String,
 }
 
 #[derive(Template)]
@@ -76,7 +80,15 @@ pub(super) fn respond(status: StatusCode, session: &ConsoleSession, path: &str, 
         icon,
         is_current: section(path) == label,
     });
-    let sidebar = Sidebar { items: items.collect(), session, principal: visible(&session.principal) };
+    let groups: Vec<String> = session.claimed_groups().iter().map(|group| visible(group)).collect();
+    let group_count = counted(groups.len(), "group");
+    let sidebar = Sidebar {
+        items: items.collect(),
+        session,
+        principal: visible(&session.principal),
+        groups,
+        group_count,
+    };
     html(status, Layout { page, path, sidebar: Some(sidebar), version: VERSION }.to_string())
 }
 
@@ -101,6 +113,19 @@ pub(in crate::http::console) fn login_page(view: &LoginView) -> Response {
     }
     page.add(&Login { view, certificate: view.certificate.as_deref().map(visible) });
     respond_bare(StatusCode::OK, &page)
+}
+
+#[derive(Template)]
+#[template(path = "onward.html")]
+struct Onward<'a> {
+    url: &'a str,
+}
+
+impl askama::filters::HtmlSafe for Onward<'_> {}
+
+/// A link to `url`, for a browser that ignores the `Refresh` header.
+pub(in crate::http::console) fn onward_page(title: &str, url: &str) -> Response {
+    respond_bare(StatusCode::OK, &Page::new(title).with(&Onward { url }))
 }
 
 pub(in crate::http::console) fn rejection_page(status: StatusCode, title: &str, detail: &str) -> Response {

@@ -50,7 +50,7 @@ use serde_json::Value;
 pub(super) use self::assets::assets;
 use self::context::Context;
 use self::failure::Failure;
-pub(super) use self::layout::{login_page, rejection_page};
+pub(super) use self::layout::{login_page, onward_page, rejection_page};
 use self::routes::{ROUTES, Route};
 use self::text::Url;
 use self::view::{Html, Notice, Page, Tone};
