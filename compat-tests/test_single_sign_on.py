@@ -260,6 +260,18 @@ def test_concurrent_requests_share_a_refresh_and_a_removed_user_loses_the_sessio
     until("the session ends", lambda: identity(browser) is None)
 
 
+def test_a_refresh_repeats_the_scope_if_needed_and_its_absence_is_logged(provider, ends):
+    node = ends(new_node("sso-refresh", **{"http.console.oidc.refresh.ms": 1000, "http.console.oidc.scope": "openid profile"}))
+    with_sso(provider, node)
+    provider.set_refresh("scope")
+    browser = sign_on(provider, node)
+    until("the session is refreshed", lambda: identity(browser) and "refresh_token ok" in provider.events())
+    assert "refresh_token invalid_request" in provider.events() and browser.is_logged_in()
+    provider.set_refresh("none")
+    sign_on(provider, node)
+    until("the node warns", lambda: "issued no refresh token" in node.log.read_text())
+
+
 def test_a_refresh_cannot_change_the_user(provider, node):
     browser = sign_on(provider, node)
     provider.forge(access_token={"preferred_username": "carol"})

@@ -22,6 +22,8 @@ const state = {
   forged: {},
   // "refuse" closes the port, and "hang" accepts requests without responding.
   outage: null,
+  // "scope" rejects a refresh without one, as Microsoft Entra ID can, and "none" issues no refresh token.
+  refresh: null,
   // The grant type and the outcome of each token request, and each revocation.
   events: [],
 };
@@ -31,6 +33,7 @@ const page = (title, body = "") => `<!doctype html><title>${title}</title><link 
 const confirmation = (title, id, extra = "") => async (ctx, form) => {
   ctx.body = page(title, `${form}<button form="${id}" ${extra}>Continue</button>`);
 };
+const library = () => import(pathToFileURL(require.resolve("oidc-provider")));
 const claimsOf = (user) => ({ preferred_username: user, realm_access: { roles: state.users[user] } });
 
 function forge(token, changes) {
@@ -49,12 +52,15 @@ const configuration = {
   ].map((client) => ({ ...client, response_types: [], redirect_uris: [] })),
   claims: { openid: ["sub"], profile: ["preferred_username", "realm_access"], email: ["email"] },
   conformIdTokenClaims: false,
-  findAccount: (_, id) => {
+  findAccount: async (ctx, id) => {
+    if (state.refresh === "scope" && ctx.oidc.params?.refresh_token && !ctx.oidc.params.scope) {
+      throw new (await library()).errors.InvalidRequest("the scope is missing");
+    }
     const user = id.replace(/^id-/, "");
     return user in state.users ? { accountId: id, claims: () => ({ sub: id, ...claimsOf(user) }) } : undefined;
   },
   extraTokenClaims: (_, token) => claimsOf(token.accountId?.replace(/^id-/, "") ?? token.clientId),
-  issueRefreshToken: (_, client) => client.grantTypeAllowed("refresh_token"),
+  issueRefreshToken: (_, client) => state.refresh !== "none" && client.grantTypeAllowed("refresh_token"),
   // A refresh token works once, and its second use revokes the login.
   rotateRefreshToken: true,
   pkce: { required: () => true },
@@ -104,7 +110,7 @@ async function interact(provider, request, response) {
 }
 
 async function main() {
-  const { Provider } = await import(pathToFileURL(require.resolve("oidc-provider")));
+  const { Provider } = await library();
   const provider = new Provider(ISSUER, configuration);
   provider.on("server_error", (_, error) => console.error(error));
   provider.use(async (ctx, next) => {

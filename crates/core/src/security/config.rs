@@ -77,7 +77,7 @@ impl ListenerConfig {
     }
 
     /// The value or the default, unless it is empty.
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+    pub fn text(&self, key: &str) -> Option<&str> {
         self.get(key).filter(|value| !value.is_empty())
     }
 

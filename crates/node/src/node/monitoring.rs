@@ -96,6 +96,11 @@ pub(super) async fn single_sign_on(env: &Env, setup: &Setup) -> Result<Option<Si
     let party = RelyingParty::from_config(env, &config)
         .await
         .map_err(|e| super::security::invalid(LISTENER_NAME, &e))?;
+    if party.is_some() && config.text("authorizer.class.name").is_none() {
+        tracing::warn!(
+            "Without authorizer.class.name, ACLs do not limit a user who logs in to the console with single sign-on"
+        );
+    }
     let sso = party.map(|party| SingleSignOn::new(party, &env.seeds)).transpose();
     sso.map_err(|source| NodeError::Listen { endpoint: LISTENER_NAME.to_owned(), source })
 }

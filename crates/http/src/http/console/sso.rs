@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -42,6 +43,7 @@ pub struct SingleSignOn {
     pub(super) party: Arc<RelyingParty>,
     attempts: Attempts,
     logins: Semaphore,
+    has_warned_of_no_refresh: AtomicBool,
 }
 
 impl SingleSignOn {
@@ -50,6 +52,7 @@ impl SingleSignOn {
             party: Arc::new(party),
             attempts: Attempts::new(seeds)?,
             logins: Semaphore::new(LOGINS_MAX),
+            has_warned_of_no_refresh: AtomicBool::new(false),
         })
     }
 
@@ -178,6 +181,12 @@ impl Visit<'_> {
             }
         };
         console.authenticator.audit(self.client.peer, login.mechanism, Ok(&login.principal));
+        if !grant.can_refresh() && !sso.has_warned_of_no_refresh.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "The provider issued no refresh token, so a console session keeps its user and groups until its token expires. Add \
+                 offline_access to http.console.oidc.scope, and set http.console.oidc.parameters=prompt=consent if the provider needs it"
+            );
+        }
         let session = SsoSession::new(&sso.party, grant, identification, console.settings.sso_refresh);
         let id =
             console.sessions.create(&console.env.seeds, login, Some(session), console.env.clock.now())?;

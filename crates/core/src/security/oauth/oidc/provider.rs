@@ -259,7 +259,14 @@ impl Provider {
     }
 
     pub(super) async fn refresh(&self, metadata: &Metadata, token: &str) -> Result<Tokens, OidcError> {
-        self.tokens(metadata, &[("grant_type", "refresh_token"), ("refresh_token", token)]).await
+        let fields = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        match (self.tokens(metadata, &fields).await, &self.scope) {
+            // Microsoft Entra ID can require the scope again. It is not sent at once, because other providers reject one that they did not grant.
+            (Err(OidcError::Denied { code, .. }), Some(scope)) if code == "invalid_request" => {
+                self.tokens(metadata, &[fields[0], fields[1], ("scope", scope)]).await
+            }
+            (result, _) => result,
+        }
     }
 
     /// Returns false if the provider has no revocation endpoint.

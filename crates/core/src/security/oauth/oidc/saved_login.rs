@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::device_flow::DeviceLogin;
 use super::provider::{OidcError, Provider, Tokens};
@@ -31,6 +31,8 @@ use crate::types::Ms;
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 /// After a failed refresh, a token that is still valid is used for this long without another attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// How long a command with a valid token waits to reach the provider. It cannot cancel the refresh itself, which may spend the refresh token.
+const DISCOVERY_WAIT_IF_VALID: Duration = Duration::from_secs(2);
 const LOG_IN: &str = "Run `ottla login` with this profile";
 
 /// The login of one profile.
@@ -145,7 +147,12 @@ impl SavedLogin {
         }
         let token =
             stored.refresh_token.as_deref().ok_or_else(|| format!("The login has expired. {LOG_IN}"))?;
-        let refresh = async { self.provider.refresh(&self.provider.discover().await?, token).await };
+        let wait = if valid.is_some() { DISCOVERY_WAIT_IF_VALID } else { LOCK_WAIT_MAX };
+        let refresh = async {
+            let late = |_| OidcError::Unavailable("the provider did not respond in time".to_owned());
+            let metadata = timeout(wait, self.provider.discover()).await.map_err(late)??;
+            self.provider.refresh(&metadata, token).await
+        };
         match refresh.await {
             Ok(tokens) => {
                 let mut new = self.to_stored(tokens)?;
