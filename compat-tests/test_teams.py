@@ -81,6 +81,9 @@ def test_each_team_has_its_prefix_within_the_policy(teams):
         assert error in teams.shell(f"ottla {attempt}", "indexer", status=1)
     (teams.directory / "search.yaml").write_text("scope: {topics: [search.*]}\ntopics: [{name: search.terms}, {name: search.clicks}]\n")
     assert "search.clicks" in teams.shell("ottla apply search.yaml --prune", "indexer")
+    exported = teams.shell("ottla export > own.yaml", "indexer")
+    assert "payments.receipts is left out" in exported and "payments" not in (teams.directory / "own.yaml").read_text()
+    assert "--member-of" in teams.run("explain access User:dan Read topic:payments.cards", status=3)
     assert "104857600" in teams.run("quotas list --json")
     assert "as a member of Group:search" in teams.shell(PEOPLE)
 

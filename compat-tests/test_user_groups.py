@@ -246,6 +246,17 @@ def test_apply_prunes_only_the_lists_in_its_scope_and_an_export_has_no_drift(app
     assert lists(applied) == {("staff", "ann"), ("guests", "ann")}
 
 
+def test_prune_keeps_the_members_of_a_denied_group_and_of_a_super_user_group(new_broker, tmp_path):
+    site, file = Site(new_broker("pruned", AUTHORIZER | {"super.users": "User:ANONYMOUS;Group:platform"})), tmp_path / "teams.yaml"
+    file.write_text(FILE)
+    site.run(f"apply {file}")
+    for group in ("platform", "plain"):
+        site.run(f"users join cy {group}")
+    file.write_text('userGroups: [{name: staff, members: [ann]}]\nacls: [{principal: "Group:staff", topic: "*", operations: [Read]}]\n')
+    site.run(f"apply {file} --prune --yes")
+    assert lists(site) == {("staff", "ann"), ("guests", "ann"), ("platform", "cy")}
+
+
 def test_a_restore_brings_the_lists_with_the_acls(applied, new_broker, tmp_path):
     store, target = Store(tmp_path), Site(new_broker("restored", AUTHORIZER))
     store.create(applied)

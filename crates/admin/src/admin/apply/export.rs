@@ -56,9 +56,9 @@ impl Export {
 
     pub async fn read(client: &AdminClient, includes_internal: bool) -> Result<Export, AdminError> {
         let mut export = Export::default();
-        let topics = export.topics(client, includes_internal).await?;
+        let (topics, is_complete) = export.topics(client, includes_internal).await?;
         let listed = acls::list(client, &[]).await;
-        if !may_describe_every_topic(client, &listed).await? {
+        if !is_complete || !may_describe_every_topic(client, &listed).await? {
             // Without a scope, --prune by a user with more permissions would delete the hidden topics.
             let names: Vec<Value> = topics.iter().map(|it| it["name"].clone()).collect();
             export.sections.insert("scope".to_owned(), json!({ "topics": names }));
@@ -106,11 +106,12 @@ impl Export {
         Ok(())
     }
 
+    /// The flag is false if a topic is left out because its settings are not readable.
     async fn topics(
         &mut self,
         client: &AdminClient,
         includes_internal: bool,
-    ) -> Result<Vec<Value>, AdminError> {
+    ) -> Result<(Vec<Value>, bool), AdminError> {
         let (mut all, moving) = replication::describe(client, None).await?;
         all.retain(|it| !it.is_internal);
         let count = all.len();
@@ -126,6 +127,11 @@ impl Export {
         let mut entries = Vec::new();
         for (topic, settings) in all.iter().zip(described) {
             let name = &topic.name;
+            if settings.as_ref().is_err_and(|it| it.code == ErrorCode::TopicAuthorizationFailed) {
+                self.omissions
+                    .push(format!("Topic {name} is left out: this user lacks DescribeConfigs on it"));
+                continue;
+            }
             let settings = topic.error.clone().map_or(settings, Err).map_err(|error| {
                 KafkaError::new(error.code, format!("Cannot describe topic {name} and its settings"))
             })?;
@@ -145,7 +151,8 @@ impl Export {
             }
             entries.push(entry);
         }
-        Ok(entries)
+        let is_complete = entries.len() == all.len();
+        Ok((entries, is_complete))
     }
 
     async fn broker_defaults(&mut self, client: &AdminClient) -> Result<Value, AdminError> {

@@ -23,7 +23,7 @@ use crate::config::endpoint::SecurityProtocol;
 use crate::env::Env;
 use crate::metadata::versions::{CIDR_ACLS, SCRAM_CREDENTIALS};
 use crate::security::acl::Operation;
-use crate::security::principal::is_group;
+use crate::security::principal::{GROUP_PREFIX, is_group};
 use crate::security::sasl::jaas;
 use crate::types::{CollectBTree, ErrorCode};
 
@@ -447,8 +447,17 @@ impl Planner<'_> {
         let at = wanted.values().map(|it| it.0).min().filter(|_| is_absent);
         let existing = &existing.map_err(|cause| ApplyError { at, cause })?;
         let (acls, caller) = (&acls::list(self.client, &[]).await?, self.own_principal(login)?);
-        GroupPlanner { existing, acls, scope, prune: self.prune, caller: caller.as_deref() }
-            .plan(plan, wanted);
+        let is_pruned =
+            |group: &&str| self.prune && !wanted.contains_key(*group) && scope.owns_user_group(group);
+        let mut super_groups = BTreeSet::new();
+        for group in
+            BTreeSet::from_iter(user_groups::memberships(existing).map(|it| it.1.as_str()).filter(is_pruned))
+        {
+            super_groups
+                .extend(self.is_super_user(&format!("{GROUP_PREFIX}{group}")).await?.then_some(group));
+        }
+        let (caller, super_groups) = (caller.as_deref(), &super_groups);
+        GroupPlanner { existing, acls, scope, prune: self.prune, caller, super_groups }.plan(plan, wanted);
         Ok(())
     }
 

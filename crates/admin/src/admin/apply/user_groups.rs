@@ -22,6 +22,8 @@ pub(super) struct GroupPlanner<'a> {
     pub(super) prune: bool,
     /// The principal that runs the command, if it is known.
     pub(super) caller: Option<&'a str>,
+    /// The groups in `super.users`, among those that `--prune` would empty.
+    pub(super) super_groups: &'a BTreeSet<&'a str>,
 }
 
 impl GroupPlanner<'_> {
@@ -32,10 +34,16 @@ impl GroupPlanner<'_> {
             _ => None,
         });
         let denials = self.acls.iter().chain(created).filter(|it| it.permission == "DENY");
-        let denied: BTreeSet<String> = denials
-            .filter_map(|it| it.principal.strip_prefix(GROUP_PREFIX))
-            .map(str::to_owned)
+        let denied = groups_of(denials.clone());
+        let deleted: BTreeSet<&Acl> = plan
+            .changes
+            .iter()
+            .filter_map(|it| match &it.request {
+                Request::DeleteAcl(acl) => Some(acl),
+                _ => None,
+            })
             .collect_btree();
+        let still_denied = groups_of(denials.filter(|it| !deleted.contains(it)));
         let (mut joins, mut leaves) = (Vec::new(), Vec::new());
         for (group, (_, users)) in wanted {
             let missing = users.iter().filter(|it| !is_listed(self.existing, it.0, group));
@@ -54,6 +62,10 @@ impl GroupPlanner<'_> {
                 "it stays a member until --prune removes it"
             } else if self.caller.and_then(|it| it.strip_prefix(USER_PREFIX)) == Some(user) {
                 "this command runs as that user. To remove it, use `ottla users leave`"
+            } else if !wanted.contains_key(group) && still_denied.contains(group) {
+                "a DENY for the group stays. To remove it, use `ottla users leave`"
+            } else if self.super_groups.contains(group.as_str()) {
+                "the group is in super.users. To remove it, use `ottla users leave`"
             } else {
                 leaves.push((denied.contains(group), change(user, group, None)));
                 continue;
@@ -69,6 +81,10 @@ impl GroupPlanner<'_> {
             |it: &Change| matches!(&it.request, Request::DeleteAcl(acl) if acl.permission == "DENY");
         insert(plan, plan.changes.iter().position(is_old_denial), leaves);
     }
+}
+
+fn groups_of<'a>(acls: impl Iterator<Item = &'a Acl>) -> BTreeSet<String> {
+    acls.filter_map(|it| it.principal.strip_prefix(GROUP_PREFIX)).map(str::to_owned).collect_btree()
 }
 
 /// A membership that the files have at `at` is created, and any other is deleted.

@@ -84,7 +84,7 @@ pub enum Relation {
     NameCase = 6,
     /// Its name ends with `*`, which is no wildcard there.
     LiteralStar = 7,
-    /// It matches only the resource, which is enough to turn `allow.everyone.if.no.acl.found` off for it.
+    /// It matches only the resource, which is enough to turn `allow.everyone.if.no.acl.found` off for it, or names a group.
     SameResource = 8,
 }
 

@@ -12,6 +12,7 @@ use crate::schema::messages::explain_access::{
 };
 use crate::security::acl::AccessQuery;
 use crate::security::audit::AuditLog;
+use crate::security::principal::is_group;
 use crate::types::CollectBTree;
 
 impl Authorizer {
@@ -52,10 +53,13 @@ impl Authorizer {
             Rule::AllowAcl(acl) => (Basis::AllowAcl, Some(acl)),
             Rule::DenyAcl(acl) => (Basis::DenyAcl, Some(acl)),
         };
-        let is_relevant = |relation: &Relation| match relation {
+        let is_relevant = |relation: &Relation, acl: &Acl| match relation {
             Relation::Decides | Relation::AlsoMatches => true,
             Relation::OtherHost => basis != Basis::SuperUser,
-            Relation::SameResource => basis == Basis::DefaultDeny && self.allows_without_acls,
+            // The user's token may claim the group.
+            Relation::SameResource => {
+                basis == Basis::DefaultDeny && (self.allows_without_acls || is_group(&acl.principal))
+            }
             _ => basis == Basis::DefaultDeny,
         };
         // Each permission has its own limit, so that many ALLOWs cannot hide a DENY.
@@ -63,7 +67,7 @@ impl Authorizer {
         for acl in acls {
             let relation =
                 if deciding == Some(acl) { Some(Relation::Decides) } else { query.relation(acl, &groups) };
-            let Some(relation) = relation.filter(is_relevant) else { continue };
+            let Some(relation) = relation.filter(|it| is_relevant(it, acl)) else { continue };
             let listed = related.entry((relation, acl.permission_type)).or_default();
             if listed.len() < RELATED_MAX {
                 listed.push(related_acl(relation, acl));

@@ -125,7 +125,10 @@ impl Failure {
         let tone = if lacking.is_some() { Tone::Warning } else { Tone::Bad };
         let title = lacking.map_or_else(|| self.title().to_owned(), |part| format!("Cannot show {part}"));
         let notice = Notice::new(tone, &title, &self.sentence(principal));
-        let Some((operation, resource)) = &self.permission else { return notice };
+        // An explanation itself needs Describe on the cluster.
+        let can_explain =
+            |(operation, resource): &&(&str, String)| *operation != "Describe" || resource != "cluster";
+        let Some((operation, resource)) = self.permission.as_ref().filter(can_explain) else { return notice };
         let question = Url::new("/explain/access")
             .with("principal", principal)
             .with("operation", operation)
