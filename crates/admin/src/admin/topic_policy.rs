@@ -3,8 +3,9 @@
 use super::configs::{self, ConfigEntry, ConfigKind};
 use super::items::{ItemResult, only};
 use super::{AdminClient, AdminError, KafkaError, topics};
-use crate::config::topic_policy::{TopicPolicy, TopicShape, Violation, is_internal, is_verdict};
+use crate::config::topic_policy::{TopicPolicy, TopicShape, Violation, is_internal};
 use crate::config::{Layers, Props};
+use crate::schema::message_text::is_policy_verdict;
 use crate::types::{CollectBTree, ErrorCode};
 
 /// The outcome of checking a cluster against its policy.
@@ -16,7 +17,7 @@ pub struct PolicyReport {
 
 /// True if the topic policy caused the error.
 pub(super) fn is_rejection(error: &KafkaError) -> bool {
-    error.code == ErrorCode::PolicyViolation && error.message.as_deref().is_some_and(is_verdict)
+    error.code == ErrorCode::PolicyViolation && error.message.as_deref().is_some_and(is_policy_verdict)
 }
 
 /// The file and the cluster-wide settings of one broker, without secrets. They have the policy and the defaults of topics.

@@ -12,13 +12,14 @@ use super::forwarding::forward_part;
 use super::internal_topics::is_internal;
 use super::mutation_quota::charge_auto_creation;
 use crate::config::remote_storage::metadata_topic_setting;
-use crate::config::{BrokerConfig, Layers, topic_policy};
+use crate::config::{BrokerConfig, Layers};
 use crate::controller::command::{ApiError, Command, NewTopic, Reply};
 use crate::controller::decide::topics::invalid_name;
 use crate::controller::remote::topics::{create_reply, create_request};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::metadata::MetadataImage;
 use crate::schema::api::CreateTopicsRequest;
+use crate::schema::message_text::is_policy_verdict;
 use crate::tiered::METADATA_TOPIC;
 use crate::types::{CollectBTree, ErrorCode, Ms};
 
@@ -105,7 +106,7 @@ async fn create_missing<'a>(
 }
 
 pub(super) fn is_policy_rejection(error: &ApiError) -> bool {
-    error.code == ErrorCode::PolicyViolation && error.message.as_deref().is_some_and(topic_policy::is_verdict)
+    error.code == ErrorCode::PolicyViolation && error.message.as_deref().is_some_and(is_policy_verdict)
 }
 
 /// A client may ask for a source topic before its mirror has found it. A local topic of that name would prevent the copy.

@@ -8,11 +8,13 @@ use super::deleted_topics::config_record;
 use super::{ConfigResource, Configs, MetadataImage, ResourceType};
 use crate::schema::messages::user_groups::UserGroups;
 use crate::schema::metadata::MetadataRecord;
-use crate::security::principal::{GROUP_PREFIX, USER_PREFIX};
 
 /// The controller keeps this feature at level 1 while groups are in use, so that no earlier release can join and ignore a DENY.
 pub const FEATURE: &str = "ottla.user.groups.version";
 pub const RESOURCE_TYPE: ResourceType = ResourceType::Unknown(105);
+pub const USER_PREFIX: &str = "User:";
+/// The type of the principals that name a group of users.
+pub const GROUP_PREFIX: &str = "Group:";
 const TOKEN_PREFIX: &str = "Token:";
 
 pub fn user_resource(name: &str) -> ConfigResource {

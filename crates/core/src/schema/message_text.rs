@@ -36,6 +36,12 @@ pub fn begins_with_subject(item: &str, subject: &str, is_prefix: bool) -> bool {
 pub const ALL_FAILED: &str = "The update failed for all features since the following feature had an error: ";
 /// In DescribeShareGroupOffsets, without an error code.
 pub const SHARE_STATE_MISSING: &str = "The share coordinator has no state for this partition.";
+/// Distinguishes the topic policy from other causes of POLICY_VIOLATION, for which the responses have no field.
+pub const POLICY_VERDICT: &str = "would violate the topic policy: ";
+
+pub fn is_policy_verdict(message: &str) -> bool {
+    message.contains(POLICY_VERDICT)
+}
 
 pub fn feature_failure(message: &str) -> &str {
     message.strip_prefix(ALL_FAILED).unwrap_or(message)

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-pub const USER_PREFIX: &str = "User:";
-/// The type of the principals that name a group of users.
-pub const GROUP_PREFIX: &str = "Group:";
+pub use crate::metadata::user_groups::{GROUP_PREFIX, USER_PREFIX};
+
 /// The most groups that one token may claim. Microsoft Entra ID puts at most 200 into a token.
 pub const CLAIMED_GROUPS_MAX: usize = 1000;
 /// The longest name of a group. A distinguished name from LDAP fits.

@@ -14,6 +14,7 @@ use super::layers::text_of;
 use super::property::{ConfigError, Kind, Value, one_line, split_list};
 use super::values::Values;
 use super::{Layers, Props, topic};
+use crate::schema::message_text::POLICY_VERDICT;
 use crate::schema::mirror::is_internal_topic;
 use crate::telemetry::text::shortened;
 
@@ -122,13 +123,6 @@ impl fmt::Display for Violation {
     }
 }
 
-/// True if an error's message is a verdict of the policy. Other causes of `POLICY_VIOLATION` name no rule.
-pub fn is_verdict(message: &str) -> bool {
-    message.contains(VERDICT)
-}
-
-const VERDICT: &str = "would violate the topic policy: ";
-
 /// Fails with the violations of `after` that `before` does not excuse.
 fn verdict(subject: &str, before: &[Violation], mut after: Vec<Violation>) -> Result<(), String> {
     after.retain(|new| !before.iter().any(|old| new.is_no_worse_than(old)));
@@ -136,7 +130,7 @@ fn verdict(subject: &str, before: &[Violation], mut after: Vec<Violation>) -> Re
         return Ok(());
     }
     let causes: Vec<String> = after.iter().map(Violation::to_string).collect();
-    Err(format!("{subject} {VERDICT}{}.", causes.join("; ")))
+    Err(format!("{subject} {POLICY_VERDICT}{}.", causes.join("; ")))
 }
 
 /// The policy that a node's settings state. As with other settings, a stored value that is invalid counts as not set.

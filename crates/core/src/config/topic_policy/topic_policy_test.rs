@@ -1,5 +1,6 @@
 use super::*;
 use crate::config::test_props::props;
+use crate::schema::message_text::is_policy_verdict;
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
@@ -41,7 +42,7 @@ fn every_numeric_key_is_a_rule() {
             _ => "2",
         };
         let message = policy(&[(key, bound)]).check(None, &topic, 0).unwrap_err();
-        assert!(is_verdict(&message) && message.contains(key) && message.contains(bound), "{message}");
+        assert!(is_policy_verdict(&message) && message.contains(key) && message.contains(bound), "{message}");
     }
 }
 

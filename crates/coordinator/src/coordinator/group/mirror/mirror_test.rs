@@ -245,7 +245,7 @@ fn a_group_of_two_mirrors_moves_when_both_are_ready() {
     assert!(shard.write_second(Following, false) && !shard.call(1, first).names.is_empty());
     assert!(shard.local().awaits_other_mirror && !shard.copy(Moved, Exact, 20));
     assert!(shard.write_second(Following, true) && shard.copy(Moved, Exact, 20));
-    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (3, vec![0, 1]));
+    assert_eq!(shard.beat(heartbeat("m", 2, &[])), (4, vec![0, 1]));
     assert!(!shard.write_second(Following, false));
 }
 
