@@ -203,7 +203,7 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
     restart_as(released)
 
 
-def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unused(ends, released):
+def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unused(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
     authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
     cluster = ends(Cluster("mixed-groups", nodes=2, controllers=1, properties=authorizer))
     new, old = cluster.nodes
