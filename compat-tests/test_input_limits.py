@@ -54,6 +54,7 @@ class Node(Broker):
             self.properties["listeners"] += f",USERS://{self.host}:{free_port()}"
             self.properties["listener.security.protocol.map"] += ",USERS:SASL_PLAINTEXT"
             self.properties |= {"advertised.listeners": None, "sasl.enabled.mechanisms": "PLAIN",
+                                "http.console.oidc.issuer": f"http://127.0.0.1:{free_port()}", "http.console.oidc.client.id": "console",
                                 "listener.name.users.plain.sasl.jaas.config": f'{PLAIN_MODULE} user_alice="alice-secret";'}
         self.has_login, self.is_reusable = has_login, False
         enable_registry(self)
@@ -366,6 +367,7 @@ CONSOLE = [
     Input("console POST /console/group/reset", "plan", BODY, reset_form, "at most 50000 partitions", (400, 404, 503, 504)),
     login_form("/console/login", (401, 403)),
     login_form("/console/logout", (303,)),
+    dataclasses.replace(largest_head("console", "/console/login/callback"), statuses=(403,), has_login=True, response="This login has expired"),
 ]
 
 
@@ -529,7 +531,9 @@ def test_the_table_has_every_route_and_private_rpc():
     for path, post in re.findall(r'route!\(\s*"(.*?)",\s*[\w:]+(,\s*[\w:]+)?', console):
         served |= {f"console {method} /console{path}" for method in ["GET", "POST"][:1 + bool(post)]}
     served |= {f"console GET /console/assets/{name}" for name in re.findall(r'include_str!\("../assets/(.*?)"', console)}
-    served |= {"console GET /console/login", *(f"console POST {path}" for path in re.findall(r'_PATH: &str = "(/console/.*?)"', console))}
+    served.add("console GET /console/login")
+    for name, path in re.findall(r'(\w+)_PATH: &str = "(/console/.*?)"', console):
+        served.add(f"console {'GET' if name == 'CALLBACK' else 'POST'} {path}")
     private = re.search(r"static PRIVATE:.*?\];", source("broker/src/api/registry.rs"), re.S)[0]
     keys = dict(re.findall(r"(\d{5}) => &[\w:]+::(\w+)Request::LAYOUT", source("core/src/schema/requests/mod.rs")))
     assert set(keys.values()) == set(re.findall(r"(\w+)>\(\)", private))
