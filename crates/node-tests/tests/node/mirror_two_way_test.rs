@@ -275,8 +275,8 @@ fn a_member_of_the_source_that_reads_other_topics_holds_up_neither_the_group_nor
         assert_eq!(settled([source, target], "a").await, [Some(9); 2]);
         assert_eq!(target.status().groups[0].source_members, 0);
         heartbeat(target, &["a"], 0).await;
-        sleep(ROUNDS).await;
-        assert!(target.nodes[0].image().group_location("dr", "g") == Some(GroupLocation::Local));
+        let has_moved = || target.nodes[0].image().group_location("dr", "g") == Some(GroupLocation::Local);
+        assert!(super::until("the group has moved", &has_moved).await <= ROUNDS);
         let promoted = Box::pin(mirrors::promote(&target.admin, &request("dr", None))).await.unwrap();
         assert!(promoted.topics[0].error.is_none());
     });
