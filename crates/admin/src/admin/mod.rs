@@ -37,6 +37,7 @@ pub mod quotas;
 pub mod rack_loss;
 pub mod reassignment;
 pub mod record;
+pub mod redeliver;
 pub(crate) mod rejections;
 pub mod requests;
 mod routing;

@@ -212,6 +212,7 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::restore_backup::RestoreLogs>(),
     entry::<super::cluster::report_racks::ReportRacks>(),
     entry::<super::access::AlterUserGroups>(),
+    entry::<super::share::RedeliverShareRecords>(),
 ];
 
 /// Every other API of Kafka, and why it is not served.

@@ -35,10 +35,6 @@ use crate::wire::compress::{Codec, CompressError, Scratch};
 use crate::wire::record_stream::{StreamError, for_each_record};
 use crate::wire::records::put_record_head;
 
-/// How often a write is tried.
-const TRIES: u32 = 5;
-/// How long after the first try that failed the next one begins. Each rest is twice as long as the one before.
-const REST_FIRST: Duration = Duration::from_secs(1);
 /// How long a queue may take to confirm a batch, or the controller to make the topic.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Letters that one batch holds at most.
@@ -105,7 +101,7 @@ impl DeadLetters {
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
         let last = letter.last.min(letter.first + LETTERS_PER_BATCH - 1);
         let (copied, last) = match settings.dead_letters_copy_records {
-            true => self.copy(partition, letter.first, last, bytes_max).await,
+            true => self.copy(partition, letter.first, last, bytes_max).await?,
             false => (BTreeMap::new(), last),
         };
         let copy = |offset| copied.get(&offset).cloned();
@@ -180,7 +176,7 @@ impl DeadLetters {
         from: Offset,
         last: Offset,
         bytes_max: usize,
-    ) -> (BTreeMap<Offset, Bytes>, Offset) {
+    ) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
         let remote =
             Box::pin(partition.read_remote_batches(from, COPY_BYTES as usize)).await.unwrap_or_default();
         let read = partition.run_read(move |source| {
@@ -206,13 +202,23 @@ impl DeadLetters {
         });
         let bytes = read.await.unwrap_or_default();
         let found = batches(&bytes).map_while(Result::ok).find(|batch| batch.header().last_offset() >= from);
-        let Some(batch) = found else { return (BTreeMap::new(), last) };
+        let Some(batch) = found else {
+            // A failed read does not show that the record is gone, so the letter waits for it.
+            return match partition.try_log_offsets() {
+                Ok((start, _)) if from < start => Ok((BTreeMap::new(), last.min(start - 1))),
+                Ok((_, end)) if from >= end => Ok((BTreeMap::new(), last)),
+                _ => Err(DeadLetterError::Config(format!(
+                    "cannot read offset {from} of {} to copy it",
+                    partition.topic()
+                ))),
+            };
+        };
         let last = last.min(batch.header().last_offset());
         // A record may be larger than its letter, which leaves out some of its headers.
         let bytes_max = bytes_max.saturating_mul(2);
         let job = move |batch: &[u8], limit| copy_records(batch, from..=last, bytes_max, limit);
         let copied = partition.decompression().run(batch.bytes().to_vec(), bytes_max, job).await;
-        copied.unwrap_or((BTreeMap::new(), last))
+        Ok(copied.unwrap_or((BTreeMap::new(), last)))
     }
 
     /// Appends to the partition of the queue that goes with a partition of the source.
@@ -269,11 +275,6 @@ fn not_made(name: &str, error: &ApiError) -> DeadLetterError {
     }
 }
 
-/// How long to rest after so many tries in a row that failed, the last one with `error`, as in Kafka; `None` if there is no other.
-pub(super) fn rest_after(tries: u32, error: &DeadLetterError) -> Option<Duration> {
-    let may_pass = matches!(error, DeadLetterError::Write(code) if code.is_retriable());
-    (may_pass && tries < TRIES).then(|| REST_FIRST * (1 << (tries - 1)))
-}
 
 /// Copies the `wanted` records of a batch, up to `bytes_max` in all, and skips any single record that is larger. Returns them with the
 /// last offset that is covered, or `None` if more than `limit` bytes have to be decompressed.
@@ -330,25 +331,6 @@ fn copy_records(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::ControllerError;
-
-    #[test]
-    fn letters_outlast_the_death_of_their_queues_leader() {
-        let session = Duration::from_secs(9); // broker.session.timeout.ms
-        let error = DeadLetterError::Write(ErrorCode::NetworkException);
-        let patience: Duration = (1..).map_while(|tries| rest_after(tries, &error)).sum();
-        assert!(patience > session, "{patience:?}: another leader is elected only then");
-        assert_eq!(rest_after(1, &DeadLetterError::Write(ErrorCode::MessageTooLarge)), None);
-    }
-
-    #[test]
-    fn letters_wait_for_the_next_controller_where_their_queue_has_to_be_made() {
-        for died in [ControllerError::TimedOut, ControllerError::NotController(None)] {
-            assert!(rest_after(1, &not_made("dlq.g", &died.to_api_error())).is_some(), "{died}");
-        }
-        let refused = not_made("dlq.g", &ErrorCode::InvalidReplicationFactor.into());
-        assert_eq!(rest_after(1, &refused), None);
-    }
 
     #[test]
     fn records_are_copied_from_behind_a_record_that_is_too_large_to_copy() {

@@ -163,12 +163,11 @@ impl FetchFrom {
     pub fn acquire(self, fetch: &Fetch<'_>) -> (Vec<Acquired>, Option<FileSlice>, bool) {
         let Some(slice) = &self.read.records else { return (Vec::new(), None, false) };
         // Batches beyond what can be handed out are of no interest.
-        let end = match &self.share.inner.lock().phase {
-            Phase::Active(state) => state.end(),
+        let most = fetch.records_max.min(self.settings.limits.records_max);
+        let enough = match &self.share.inner.lock().phase {
+            Phase::Active(state) => state.fetch_end(most, &self.settings.limits),
             Phase::Loading | Phase::Ended(_) => return (Vec::new(), None, false),
         };
-        let most = fetch.records_max.min(self.settings.limits.records_max);
-        let enough = end.max(self.from).saturating_add(most);
         let aborted = self.read.aborted.as_deref().unwrap_or_default();
         let batches = match self.share.partition().reading(|| tell_apart(slice, enough, aborted)) {
             Ok(batches) => batches,

@@ -14,7 +14,7 @@ use super::settings::SettingsOf;
 use crate::coordinator::share::ShareKey;
 use crate::env::{Clock, Tasks};
 use crate::replica::{FetchWaiter, ReplicaManager};
-use crate::types::{ErrorCode, PartitionIndex, TopicId};
+use crate::types::{ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicId};
 
 /// See the module.
 pub struct SharePartitions {
@@ -27,6 +27,8 @@ pub struct SharePartitions {
     began: Instant,
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<ShareKey, Arc<SharePartition>>>,
+    /// When each partition first served a share group in its current leader epoch.
+    first_loads: Mutex<BTreeMap<TopicIdPartition, (LeaderEpoch, Ms)>>,
 }
 
 impl SharePartitions {
@@ -49,6 +51,7 @@ impl SharePartitions {
             began: Instant::now(),
             sessions: Mutex::new(Sessions::new(sessions_max)),
             partitions: Mutex::default(),
+            first_loads: Mutex::default(),
         })
     }
 
@@ -90,8 +93,8 @@ impl SharePartitions {
             }
             known.end(ErrorCode::NotLeaderOrFollower);
         }
-        let settings_of = Arc::clone(&self.settings_of);
-        let share = SharePartition::new(key.clone(), partition, epoch, settings_of, self.began);
+        let (settings_of, dead_letters) = (Arc::clone(&self.settings_of), Arc::clone(&self.dead_letters));
+        let share = SharePartition::new(key.clone(), partition, epoch, settings_of, dead_letters, self.began);
         partitions.insert(key, Arc::clone(&share));
         drop(partitions);
         self.tasks.spawn("share partition", Arc::clone(&share).run(Arc::clone(self)));
@@ -101,6 +104,33 @@ impl SharePartitions {
     /// The partition for the group, if it is there.
     pub fn get(&self, key: &ShareKey) -> Option<Arc<SharePartition>> {
         self.partitions.lock().get(key).cloned()
+    }
+
+    /// The share partitions that are loaded or loading.
+    #[doc(hidden)]
+    pub fn loaded(&self) -> Vec<Arc<SharePartition>> {
+        self.partitions.lock().values().cloned().collect()
+    }
+
+    /// Lets a share partition that was loaded without a session retire when its work is done.
+    #[doc(hidden)]
+    pub fn retire_if_unused(&self, share: &SharePartition) {
+        // The lock is held so that no session begins between the check and the change.
+        let sessions = self.sessions.lock();
+        if !sessions.has_group(&share.key().group) {
+            share.set_retires(true);
+        }
+    }
+
+    /// The earliest time at which this leader can have loaded `share`. A group that returns later has already waited since then.
+    pub(super) fn leads_since(&self, share: &SharePartition) -> Ms {
+        let current = (share.leader_epoch(), share.now());
+        let mut first_loads = self.first_loads.lock();
+        let first = first_loads.entry((share.key().topic, share.key().partition)).or_insert(current);
+        if first.0 != current.0 {
+            *first = current;
+        }
+        first.1
     }
 
     /// The former name of [`SharePartitions::check_states`].
@@ -157,8 +187,10 @@ impl SharePartitions {
 
     /// The cluster has changed: ends what this broker does not lead any more.
     pub fn metadata_changed(&self) {
-        let shares: Vec<_> = self.partitions.lock().values().cloned().collect();
-        for share in shares {
+        let image = self.dead_letters.image.load();
+        self.first_loads.lock().retain(|(topic, _), _| image.topics().get_by_id(*topic).is_some());
+        for share in self.loaded() {
+            share.adopt_backoff(&mut share.inner.lock());
             Arc::clone(share.partition()).when_role_is_current(move |leader_epoch| {
                 if leader_epoch.is_none_or(|epoch| !share.leads_on(epoch)) {
                     share.end(ErrorCode::NotLeaderOrFollower);
@@ -169,8 +201,7 @@ impl SharePartitions {
 
     /// Ends all: the node stops.
     pub fn stop(&self) {
-        let shares: Vec<_> = self.partitions.lock().values().cloned().collect();
-        shares.iter().for_each(|share| share.end(ErrorCode::NotLeaderOrFollower));
+        self.loaded().iter().for_each(|share| share.end(ErrorCode::NotLeaderOrFollower));
     }
 
     /// Ends a share partition at rest that nobody has a session for. False if somebody has come back.

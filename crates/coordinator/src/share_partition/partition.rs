@@ -1,6 +1,6 @@
 //! One partition for one share group, and the task that looks after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -10,10 +10,11 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use super::client::StateClient;
-use super::dead_letters::rest_after;
+use super::dead_letters::DeadLetters;
 use super::manager::SharePartitions;
-use super::settings::{GroupSettings, SettingsOf};
-use super::state::{AckBatch, AckId, AckType, DeadLetter, ShareState};
+use super::redelivery;
+use super::settings::{GroupSettings, SettingsOf, release_backoff};
+use super::state::{AckBatch, AckId, AckType, ReleaseBackoff, ShareState};
 use crate::config::property::ShareOffsetReset;
 use crate::coordinator::share::ShareKey;
 use crate::env::clock::at_or_never;
@@ -29,6 +30,8 @@ const WRITE_AGAIN: Duration = Duration::from_millis(500);
 const LOAD_AGAIN: Duration = Duration::from_millis(500);
 /// Dead letters that are written at a time.
 const LETTERS_MAX: usize = 8;
+/// How often a share partition that stays loaded without members checks that its group still exists.
+const UNUSED_CHECK: Duration = Duration::from_secs(10);
 
 /// See the module.
 pub struct SharePartition {
@@ -37,13 +40,14 @@ pub struct SharePartition {
     /// The epoch in which this broker leads the partition: see [`SharePartition::leads_on`].
     leader_epoch: AtomicI32,
     settings_of: SettingsOf,
+    dead_letters: Arc<DeadLetters>,
     /// Where the monotonic clock of the state counts from.
     began: Instant,
     pub(super) inner: Mutex<Inner>,
     /// Tells the task that there is something to do.
     changed: Notify,
     /// Dead letters take turns: each may bring a whole batch of the log into memory, and there may be one for every record in flight.
-    letters: Semaphore,
+    pub(super) letters: Semaphore,
 }
 
 /// What is behind the lock, which nobody holds while waiting.
@@ -63,6 +67,11 @@ pub(super) struct Inner {
     load_error: Option<ErrorCode>,
     /// True once a position beyond the log end offset has been logged.
     pub(super) has_warned_beyond_end: bool,
+    /// Since when dead letters cannot be written, and the latest cause.
+    pub(super) letter_failure: Option<(Ms, String)>,
+    pub(super) redeliveries: VecDeque<redelivery::Request>,
+    /// The settings under which the current back-offs began.
+    backoff: ReleaseBackoff,
 }
 
 /// A share partition's life.
@@ -81,6 +90,7 @@ impl SharePartition {
         partition: Arc<Partition>,
         leader_epoch: LeaderEpoch,
         settings_of: SettingsOf,
+        dead_letters: Arc<DeadLetters>,
         began: Instant,
     ) -> Arc<SharePartition> {
         let inner = Inner {
@@ -92,12 +102,16 @@ impl SharePartition {
             retires: false,
             load_error: None,
             has_warned_beyond_end: false,
+            letter_failure: None,
+            redeliveries: VecDeque::new(),
+            backoff: ReleaseBackoff::Off,
         };
         Arc::new(SharePartition {
             key,
             partition,
             leader_epoch: AtomicI32::new(leader_epoch),
             settings_of,
+            dead_letters,
             began,
             inner: Mutex::new(inner),
             changed: Notify::new(),
@@ -118,6 +132,32 @@ impl SharePartition {
     /// The group's settings, as they are now.
     pub fn settings(&self) -> GroupSettings {
         (self.settings_of)(&self.key.group)
+    }
+
+    fn release_backoff(&self) -> ReleaseBackoff {
+        release_backoff(&self.dead_letters.layers.load(), &self.dead_letters.image.load(), &self.key.group)
+    }
+
+    /// Starts the back-off of the records whose delivery has ended, counted from `ended`, and wakes the waiting fetches. The caller has held the
+    /// lock since those deliveries ended, so no fetch has seen the records.
+    fn deliveries_ended(&self, inner: &mut Inner, ended: Ms) {
+        if matches!(&inner.phase, Phase::Active(state) if state.has_returned_records()) {
+            self.adopt_backoff(inner);
+            let Inner { phase: Phase::Active(state), backoff, .. } = inner else { return };
+            state.start_backoff(*backoff, ended, self.now());
+        }
+        inner.waiters.wake_all();
+    }
+
+    /// Applies a shorter back-off also to the records that already wait.
+    pub(super) fn adopt_backoff(&self, inner: &mut Inner) {
+        let backoff = self.release_backoff();
+        if let Phase::Active(state) = &mut inner.phase
+            && std::mem::replace(&mut inner.backoff, backoff) != backoff
+        {
+            state.limit_backoffs(backoff, self.now());
+            self.changed.notify_one();
+        }
     }
 
     /// Why its state could not be loaded; `None` if it was, or may still be. Whoever has waited for that is to be told, and not to
@@ -226,9 +266,9 @@ impl SharePartition {
     pub(super) fn release_member(&self, member: &str) {
         let limits = self.settings().limits;
         let mut inner = self.inner.lock();
-        let Inner { phase: Phase::Active(state), waiters, .. } = &mut *inner else { return };
+        let Phase::Active(state) = &mut inner.phase else { return };
         if state.release_member(member, &limits) {
-            waiters.wake_all();
+            self.deliveries_ended(&mut inner, self.now());
             drop(inner);
             self.changed.notify_one();
         }
@@ -241,6 +281,7 @@ impl SharePartition {
             return;
         }
         inner.phase = Phase::Ended(error);
+        inner.redeliveries.clear();
         for (_, to) in std::mem::take(&mut inner.acks) {
             // Who has gone away is not told.
             let _gone = to.send(Err(error));
@@ -254,6 +295,8 @@ impl SharePartition {
     pub(super) async fn run(self: Arc<Self>, of: Arc<SharePartitions>) {
         match self.load(&of).await {
             Ok(state) => {
+                // The end of a back-off is not stored, so a new leader starts it again.
+                let leads_since = of.leads_since(&self);
                 let mut inner = self.inner.lock();
                 if matches!(inner.phase, Phase::Loading) {
                     tracing::debug!(
@@ -263,7 +306,7 @@ impl SharePartition {
                         state.end()
                     );
                     inner.phase = Phase::Active(state);
-                    inner.waiters.wake_all();
+                    self.deliveries_ended(&mut inner, leads_since);
                 }
             }
             Err(error) => {
@@ -298,6 +341,7 @@ impl SharePartition {
             tracing::error!("Cannot load share partition {}: {bad}", self.key);
             ErrorCode::UnknownServerError
         })?;
+        state.infer_causes(&self.settings().limits);
         if is_new {
             // Where the group begins would be somewhere else tomorrow.
             state.save_start();
@@ -346,27 +390,40 @@ impl SharePartition {
 
     async fn serve(self: &Arc<Self>, of: &Arc<SharePartitions>) {
         let mut writing: Option<BoxFuture<'static, Result<(), ErrorCode>>> = None;
-        let mut not_before = Instant::now();
+        // The request that the write in flight is for, if it is for one.
+        let mut redelivery = None;
+        // Redeliveries and other writes alternate, so that neither starves.
+        let mut may_redeliver = false;
+        let (mut not_before, mut next_check) = (Instant::now(), Instant::now() + UNUSED_CHECK);
         loop {
-            let (write, letters, deadline) = {
+            let may_write = writing.is_none() && not_before <= Instant::now();
+            let (mut write, letters, deadline, is_unused, is_redelivery_turn) = {
                 let mut inner = self.inner.lock();
-                let Phase::Active(state) = &mut inner.phase else { return };
-                let may_write = writing.is_none() && not_before <= Instant::now();
-                let write = if may_write { state.begin_write() } else { None };
-                (write, state.take_dead_letters(), state.next_deadline())
+                let Inner { phase: Phase::Active(state), redeliveries, retires, .. } = &mut *inner else {
+                    return;
+                };
+                let has_requests = may_write && !redeliveries.is_empty();
+                let write = if may_write && !(has_requests && may_redeliver) { state.begin_write() } else { None };
+                let is_redelivery_turn = has_requests && write.is_none();
+                (write, state.take_dead_letters(), state.next_deadline(), *retires, is_redelivery_turn)
             };
+            if is_redelivery_turn {
+                (write, redelivery) = self.begin_redelivery().unzip();
+                // If no request needed a write, another write may be due.
+                self.changed.notify_one();
+            }
             if let Some(write) = write {
                 let (states, key): (Arc<StateClient>, _) = (Arc::clone(&of.states), self.key.clone());
                 writing = Some(Box::pin(async move { states.write(&key, write).await }));
             }
             for letter in letters {
-                self.send(of, letter);
+                of.tasks.spawn("dead letters", Arc::clone(self).write_letter(Arc::clone(&of.dead_letters), letter));
             }
             if writing.is_none() && self.retires() && of.retire(self) {
                 return;
             }
             let mut wake = deadline.map(|at| self.began + Duration::from_millis(at.max(0) as u64));
-            if writing.is_none() && not_before > Instant::now() {
+            if writing.is_none() && !may_write {
                 wake = Some(wake.map_or(not_before, |at| at.min(not_before)));
             }
             tokio::select! {
@@ -378,7 +435,15 @@ impl SharePartition {
                     if outcome.is_err() {
                         not_before = Instant::now() + WRITE_AGAIN;
                     }
-                    self.wrote(outcome);
+                    may_redeliver = redelivery.is_none() && outcome.is_ok();
+                    match redelivery.take() {
+                        Some(request) => self.end_redelivery(request, outcome),
+                        None => self.wrote(outcome),
+                    }
+                },
+                () = at_or_never(is_unused.then_some(next_check)) => {
+                    next_check = Instant::now() + UNUSED_CHECK;
+                    self.check_state();
                 },
                 () = self.changed.notified() => {},
             }
@@ -387,7 +452,10 @@ impl SharePartition {
 
     fn retires(&self) -> bool {
         let inner = self.inner.lock();
-        inner.retires && !inner.is_read && matches!(&inner.phase, Phase::Active(state) if state.is_at_rest())
+        inner.retires
+            && !inner.is_read
+            && inner.redeliveries.is_empty()
+            && matches!(&inner.phase, Phase::Active(state) if state.is_at_rest())
     }
 
     /// Ends it if nobody needs it; true if so.
@@ -405,13 +473,13 @@ impl SharePartition {
         }
         {
             let mut inner = self.inner.lock();
-            let Inner { phase: Phase::Active(state), waiters, acks, .. } = &mut *inner else { return };
+            let Inner { phase: Phase::Active(state), acks, .. } = &mut *inner else { return };
             for (ack, outcome) in state.end_write(outcome.map_err(of_coordinator)) {
                 if let Some(to) = acks.remove(&ack) {
                     let _gone = to.send(outcome);
                 }
             }
-            waiters.wake_all();
+            self.deliveries_ended(&mut inner, self.now());
         }
         if let Err(error) = outcome
             && is_final(error)
@@ -424,47 +492,10 @@ impl SharePartition {
         let limits = self.settings().limits;
         let now = self.now();
         let mut inner = self.inner.lock();
-        let Inner { phase: Phase::Active(state), waiters, .. } = &mut *inner else { return };
+        let Phase::Active(state) = &mut inner.phase else { return };
         if state.on_deadline(now, &limits) {
-            waiters.wake_all();
+            self.deliveries_ended(&mut inner, now);
         }
-    }
-
-    /// Has records written to the dead-letter queue. They are given up then, whether that succeeds or not.
-    fn send(self: &Arc<Self>, of: &SharePartitions, letter: DeadLetter) {
-        let (me, queues) = (Arc::clone(self), Arc::clone(&of.dead_letters));
-        of.tasks.spawn("dead letters", async move {
-            let (mut rest, mut tries) = (letter, 0);
-            while rest.first <= rest.last {
-                let written = {
-                    let _turn = me.letters.acquire().await;
-                    if !matches!(me.inner.lock().phase, Phase::Active(_)) {
-                        // Whoever leads now finds it among what was kept.
-                        return;
-                    }
-                    let settings = me.settings();
-                    queues.write(&me.key, &me.partition, &settings, &rest).await
-                };
-                match written {
-                    Ok(last) => (rest.first, tries) = (last + 1, 0),
-                    Err(error) => {
-                        tries += 1;
-                        let Some(pause) = rest_after(tries, &error) else {
-                            tracing::error!(letter = ?rest, "Dropping dead letters of share partition {}: {error}", me.key);
-                            break;
-                        };
-                        // Others have their turn meanwhile, or a queue that is away would keep the group waiting for each.
-                        tokio::time::sleep(pause).await;
-                    }
-                }
-            }
-            let mut inner = me.inner.lock();
-            let Inner { phase: Phase::Active(state), waiters, .. } = &mut *inner else { return };
-            state.dead_letter_done(letter.first, letter.last);
-            waiters.wake_all();
-            drop(inner);
-            me.changed.notify_one();
-        });
     }
 }
 

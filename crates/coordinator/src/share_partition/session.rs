@@ -137,7 +137,7 @@ impl Sessions {
     }
 
     /// True if a member of the group has a session here.
-    fn has_group(&self, group: &Arc<str>) -> bool {
+    pub(super) fn has_group(&self, group: &Arc<str>) -> bool {
         let from: SessionKey = (Arc::clone(group), Arc::from(""));
         self.sessions.range(from..).next().is_some_and(|((of, _), _)| of == group)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::state::Limits;
+use super::state::{Limits, ReleaseBackoff};
 use crate::config::Layers;
 use crate::config::property::{ShareOffsetReset, Value, parse_share_offset_reset};
 use crate::metadata::{ConfigResource, MetadataImage};
@@ -65,4 +65,26 @@ pub fn settings_of(layers: Arc<ArcSwap<Layers>>, image: Arc<ArcSwap<MetadataImag
                 == Value::Boolean(true),
         }
     })
+}
+
+/// The group's `share.release.backoff.*` settings.
+pub(super) fn release_backoff(layers: &Layers, image: &MetadataImage, group: &str) -> ReleaseBackoff {
+    let own = image.configs().props(&ConfigResource::group(group));
+    let Value::Text(mode) = layers.group_value(&own, "share.release.backoff.mode") else {
+        return ReleaseBackoff::Off;
+    };
+    // A default can exceed the broker's limit, which `group_value` applies only to the group's own values.
+    let limit = layers.number("group.share.max.release.backoff.ms");
+    let ms = |key: &str| match layers.group_value(&own, key) {
+        Value::Number(ms) => ms.min(limit),
+        _ => 0,
+    };
+    if mode.eq_ignore_ascii_case("fixed") {
+        ReleaseBackoff::Fixed(ms("share.release.backoff.ms"))
+    } else if mode.eq_ignore_ascii_case("exponential") {
+        let initial_ms = ms("share.release.backoff.ms");
+        ReleaseBackoff::Exponential { initial_ms, max_ms: ms("share.release.backoff.max.ms").max(initial_ms) }
+    } else {
+        ReleaseBackoff::Off
+    }
 }

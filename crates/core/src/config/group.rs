@@ -42,6 +42,12 @@ properties! {
     "share.partition.max.record.locks", Int, Is("2000"), AtLeast(100), ClusterWide;
     /// How long a consumer holds an acquired record.
     "share.record.lock.duration.ms", Int, Is("30000"), AtLeast(1000), ClusterWide;
+    /// Longest wait in the `exponential` mode. It has no effect below `share.release.backoff.ms`.
+    "share.release.backoff.max.ms", Int, Is("60000"), AtLeast(0), ClusterWide;
+    /// Whether a released or timed-out record waits before its next delivery. `exponential` doubles the wait with each delivery.
+    "share.release.backoff.mode", String, Is("off"), OneOf(&["off", "fixed", "exponential"]), ClusterWide;
+    /// Wait after the first delivery, and in the `fixed` mode after every delivery.
+    "share.release.backoff.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
     /// Whether consumers may renew the lock of a record.
     "share.renew.acknowledge.enable", Boolean, Is("true"), Any, ClusterWide;
     /// Time without a heartbeat after which a member is removed.
@@ -89,6 +95,7 @@ pub(crate) fn broker_bounds(key: &str) -> [Option<&'static Property>; 2] {
         let (prefix, rest) = key.split_once('.')?;
         // The bound of a number of replicas is not called one.
         let rest = rest.strip_prefix("num.").unwrap_or(rest);
+        let rest = if rest == "release.backoff.max.ms" { "release.backoff.ms" } else { rest };
         super::broker::property(&format!("group.{prefix}.{which}.{rest}"))
     };
     [bound("min"), bound("max")]

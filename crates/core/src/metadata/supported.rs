@@ -22,14 +22,18 @@ pub const BACKUP_RESTORE: &str = "ottla.restore.version";
 /// Nodes that enforce the topic policy register with this feature. Its level stays 0.
 pub const TOPIC_POLICY: &str = "ottla.topic.policy.version";
 
+/// Brokers that can deliver a settled record to a share group again register with this feature. Its level stays 0.
+pub const SHARE_REDELIVERY: &str = "ottla.share.redelivery.version";
+
 /// The features whose level the controller sets by itself. Clients do not see them.
-pub const PRIVATE_FEATURES: [&str; 9] = [
+pub const PRIVATE_FEATURES: [&str; 10] = [
     balance::FEATURE,
     mirrors::FEATURE,
     racks::FEATURE,
     REASSIGNMENT_CONFIRMATION,
     BACKUP_RESTORE,
     SCHEMA_VALIDATION,
+    SHARE_REDELIVERY,
     TOPIC_POLICY,
     deleted_topics::FEATURE,
     user_groups::FEATURE,

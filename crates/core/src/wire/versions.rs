@@ -105,6 +105,7 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_071, "RestoreLogs"),
     private(10_080, "ReportRacks"),
     private(10_090, "AlterUserGroups"),
+    private(10_091, "RedeliverShareRecords"),
 ];
 
 macro_rules! apis {

@@ -472,4 +472,8 @@ pub(super) const RULES: &[AccessRule] = &[
     ),
     nodes_only!(messages::report_racks::ReportRacksRequest),
     rule(messages::user_groups::AlterUserGroupsRequest::KEY, &[check(Alter, Cluster, Whole)]),
+    rule(
+        messages::redeliver_share_records::RedeliverShareRecordsRequest::KEY,
+        &[check(Read, Group, Whole), check(Read, Topic, Whole)],
+    ),
 ];

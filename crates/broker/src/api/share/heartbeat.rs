@@ -127,7 +127,8 @@ async fn initialize(cx: &RequestContext, of: Of<Initialize>) {
     let mut begun = Vec::new();
     for (topic, index, outcome) in cx.broker.share.states().initialize(of).await {
         match outcome {
-            Ok(()) => begun.push((topic, index)),
+            // A state with a later epoch exists already: a reset of the offsets after a redelivery has written it.
+            Ok(()) | Err(ErrorCode::FencedStateEpoch) => begun.push((topic, index)),
             Err(error) => {
                 tracing::warn!(
                     "Failed to initialize the state of share group {group} for {topic}-{index}: {error}. Retrying"

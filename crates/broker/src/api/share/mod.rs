@@ -8,6 +8,7 @@ mod fetch;
 mod fetch_response;
 mod heartbeat;
 mod offsets;
+mod redeliver;
 mod state;
 
 pub use acknowledge::ShareAcknowledge;
@@ -16,6 +17,7 @@ pub use fetch::ShareFetch;
 pub use heartbeat::ShareGroupHeartbeat;
 pub(super) use offsets::delete_states;
 pub use offsets::{AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets};
+pub(super) use redeliver::RedeliverShareRecords;
 pub use state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,

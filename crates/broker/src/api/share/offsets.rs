@@ -316,11 +316,19 @@ async fn alter(
         Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(refused) => return Err(refused.error_code()),
     };
-    let partitions = wanted.iter().map(|(&(topic, index), &start_offset)| {
-        (topic, index, Initialize { state_epoch: epoch, start_offset })
-    });
-    let of = Of { group: Arc::clone(&group), partitions: partitions.collect() };
-    let outcomes = cx.broker.share.states().initialize(of).await;
+    // Redeliveries raise a state's epoch without the group's, so the reset needs the higher of the two.
+    let (mut partitions, mut outcomes) = (Vec::new(), Vec::new());
+    let states = cx.broker.share.states();
+    for (topic, index, summary) in states.summarize(Arc::clone(&group), wanted.keys().copied().collect()).await {
+        match (summary, wanted.get(&(topic, index))) {
+            (Ok(summary), Some(&start_offset)) => {
+                let state_epoch = epoch.max(summary.state_epoch.saturating_add(1));
+                partitions.push((topic, index, Initialize { state_epoch, start_offset }));
+            }
+            (summary, _) => outcomes.push((topic, index, summary.and(Err(ErrorCode::UnknownServerError)))),
+        }
+    }
+    outcomes.extend(states.initialize(Of { group: Arc::clone(&group), partitions }).await);
     let outcomes: BTreeMap<_, _> =
         outcomes.into_iter().map(|(topic, index, outcome)| ((topic, index), outcome)).collect_btree();
     let begun: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(&of, _)| of).collect();

@@ -4,7 +4,7 @@ use crate::config::Layers;
 use crate::metadata::MetadataImage;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::supported::{
-    BACKUP_RESTORE, KRAFT_VERSION, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION, TOPIC_POLICY,
+    BACKUP_RESTORE, KRAFT_VERSION, REASSIGNMENT_CONFIRMATION, SCHEMA_VALIDATION, SHARE_REDELIVERY, TOPIC_POLICY,
 };
 use crate::metadata::versions::ELIGIBLE_LEADER_REPLICAS;
 use crate::metadata::{balance, deleted_topics, mirrors};
@@ -86,7 +86,7 @@ fn check(facts: &Facts<'_>, update: &FeatureUpdate, metadata_version: i16) -> Re
     if name == TOPIC_POLICY {
         return invalid("The topic.policy.* settings turn the policy on, and this level stays 0.".to_owned());
     }
-    if name == REASSIGNMENT_CONFIRMATION || name == balance::FEATURE || name == BACKUP_RESTORE {
+    if [REASSIGNMENT_CONFIRMATION, balance::FEATURE, BACKUP_RESTORE, SHARE_REDELIVERY].contains(&name.as_str()) {
         return invalid("Each broker that supports it uses it, and this level stays 0.".to_owned());
     }
     if *level < 0 {

@@ -14,6 +14,7 @@
 pub mod command;
 pub mod config;
 pub mod record;
+pub(crate) mod reopen;
 pub mod shard;
 pub mod state;
 

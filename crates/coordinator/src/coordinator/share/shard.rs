@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::command::{Command, Delete, Each, Found, Initialize, Of, Read, Reply, Summarize, Summary, Write};
 use super::config::ShareConfigs;
 use super::record::{ShareRecord, Snapshot, Update};
+use super::reopen;
 use super::state::{Hard, ShareKey, ShareState, StateBatch, overlay};
 use crate::coordinator::shard::{Cx, Entry, Output, Shard, TEXT_BYTES_MAX, Ticket};
 use crate::metadata::MetadataDelta;
@@ -256,7 +257,8 @@ fn write(
     // A later epoch is that of a state which was deleted with its group: the next group of that name counts anew. Where that has
     // come to the same epoch, a leader that has not read its state knows the one of before.
     let is_unread = what.leader_epoch > state.leader_epoch;
-    if is_unread || what.state_epoch != -1 && state.state_epoch != what.state_epoch {
+    let reopens = reopen::expected_epoch(&what);
+    if is_unread || what.state_epoch != -1 && state.state_epoch != reopens.unwrap_or(what.state_epoch) {
         return Err(ErrorCode::FencedStateEpoch);
     }
     // No log has a record with the last of all offsets, and no leader takes in a state that says so.
@@ -264,6 +266,13 @@ fn write(
         |batch: &StateBatch| batch.first >= 0 && batch.first <= batch.last && batch.last < Offset::MAX;
     if what.start_offset < -1 || !what.batches.iter().all(makes_sense) {
         return Err(ErrorCode::InvalidRequest);
+    }
+    if reopens.is_some() {
+        let fits = (state.batches.len() + 2 * what.batches.len()) * BATCH_BYTES < cx.max_batch_bytes;
+        if state.start_offset == -1 || !fits {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        return Ok(ShareRecord::Snapshot(key.clone(), Some(reopen::apply(snapshot_of(state, cx.now), &what.batches))));
     }
     // A write that the leader gave up on can arrive after later ones, and must not make acknowledged records available again.
     if what.start_offset != -1 && what.start_offset < state.start_offset {

@@ -50,7 +50,7 @@ pub struct StateBatch {
 
 impl StateBatch {
     /// True if the records are acknowledged or archived.
-    fn is_settled(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         matches!(self.state, 2 | 4)
     }
 

@@ -98,7 +98,7 @@ impl ShareState {
             if last < self.start {
                 continue;
             }
-            self.set(first.max(self.start), last, |span| {
+            self.spans.update(first.max(self.start), last, |span| {
                 if span.is_gap() {
                     return;
                 }
@@ -119,7 +119,6 @@ impl ShareState {
                 any = true;
             });
         }
-        self.join_all();
         self.check();
         if !any {
             return Ok(None);
@@ -137,9 +136,8 @@ impl ShareState {
         if last >= self.end {
             return Err(ErrorCode::InvalidRequest);
         }
-        let from = self.spans.range(..=first).next_back().map_or(first, |(&from, _)| from);
         // Who names all that it was given as one range names what the log has nothing of too.
-        let mut named = self.spans.range(from..=last).filter(|(_, span)| !span.is_gap()).peekable();
+        let mut named = self.spans.overlapping(first, last).filter(|(_, span)| !span.is_gap()).peekable();
         let is_held = named.peek().is_some()
             && named.all(|(_, span)| {
                 span.wanted.is_none()

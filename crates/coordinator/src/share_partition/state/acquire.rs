@@ -102,7 +102,7 @@ impl ShareState {
         if self.spans.is_empty() && front.first > self.end {
             (self.start, self.end) = (front.first, front.first);
         }
-        let (end, room) = (self.end, (limits.records_max - self.in_flight()).max(0));
+        let (end, room) = (self.end, self.capacity(limits));
         let mut taken = Taken { ranges: Vec::new(), records: 0, room, few: None };
         let mut before = front.first - 1;
         for batch in ask.fetched {
@@ -117,9 +117,8 @@ impl ShareState {
         }
         for range in taken.ranges.iter().filter(|range| range.last >= end) {
             let together = range.last - range.first + 1;
-            self.set(range.first.max(end), range.last, |span| span.together = together);
+            self.spans.update(range.first.max(end), range.last, |span| span.together = together);
         }
-        self.join_all();
         self.advance_start();
         taken.ranges
     }
@@ -190,8 +189,8 @@ impl ShareState {
     ) -> ControlFlow<()> {
         let mut at = batch.first.max(self.start);
         while at <= batch.last && at < self.end {
-            self.split(at);
-            let Some((&from, span)) = self.spans.range(at..).next() else { break };
+            let Some((_, span)) = self.spans.overlapping(at, at).next() else { break };
+            let from = at;
             let (last, count) = (span.last.min(batch.last), span.count);
             let together = span.together.max(batch.last - batch.first + 1);
             at = last + 1;
@@ -199,7 +198,7 @@ impl ShareState {
                 continue;
             }
             if count >= limits.deliveries_max {
-                self.set(from, last, |span| {
+                self.spans.update(from, last, |span| {
                     span.phase = given_up(Cause::DeliveryCount, limits);
                     span.unsaved = true;
                 });
@@ -218,9 +217,10 @@ impl ShareState {
             if ask.mode == Mode::RecordLimit {
                 last = last.min(from + (ask.records_max - taken.records) - 1);
             }
-            self.set(from, last, |span| {
+            self.spans.update(from, last, |span| {
                 span.phase = Phase::Acquired { member: ask.member.clone(), until };
                 span.count += 1;
+                span.has_backed_off = false;
             });
             taken.add(Acquired { first: from, last, count: count + 1 }, split_here);
             if ask.mode == Mode::RecordLimit && taken.records >= ask.records_max {
@@ -255,19 +255,12 @@ impl ShareState {
         if last < first || first >= self.end {
             return;
         }
-        self.set(first, last, |span| {
+        self.spans.update(first, last, |span| {
             if span.is_available() {
                 span.phase = Phase::Archived;
                 span.unsaved = true;
             }
         });
-    }
-
-    /// Changes the spans between two offsets.
-    pub(super) fn set(&mut self, first: Offset, last: Offset, mut change: impl FnMut(&mut Span)) {
-        self.split(first);
-        self.split(last + 1);
-        self.spans.range_mut(first..=last).for_each(|(_, span)| change(span));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Everything from the **start offset** (Kafka's SPSO: before it the group is done) up to the **end offset** (from there on
 //! nothing was delivered yet) is covered by spans: ranges of records that are available, acquired by a member,
-//! acknowledged, on their way to the dead-letter queue, or archived.
+//! backing off, acknowledged, on their way to the dead-letter queue, or archived.
 //!
 //! Records are taken by [`acquire`](ShareState::acquire). What members say of them
 //! ([`acknowledge`](ShareState::acknowledge)) counts only once the share coordinator has kept it: until then a record is
@@ -20,18 +20,29 @@
 
 mod acknowledge;
 mod acquire;
+mod backoff;
+mod redeliver;
 mod span;
+mod spans;
+mod status;
 mod write;
-
-use std::collections::BTreeMap;
 
 pub use acknowledge::{AckBatch, AckType};
 pub use acquire::{Acquire, Acquired, Content, Fetched, Mode};
+pub(crate) use backoff::ReleaseBackoff;
 pub use span::{AckId, Cause, MemberId};
 use span::{Phase, Span};
+use spans::Spans;
+pub use status::{DeadLetterFailure, QueueStatus};
 
 use crate::coordinator::share::StateBatch;
 use crate::types::{LeaderEpoch, Ms, Offset};
+
+/// The limit on unsettled records plus settled ranges behind the start offset. A write of the whole state and the coordinator's copy,
+/// at 20 bytes a range, must together fit in a batch of 1 MB.
+const TRACKED_MAX: i64 = 24_000;
+/// Available records that are further apart than this do not share a fetch, which would also carry the records between them.
+const FETCH_GAP_MAX: i64 = 100;
 
 /// The group's settings, which may change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +84,7 @@ pub struct ShareState {
     leader_epoch: LeaderEpoch,
     start: Offset,
     end: Offset,
-    spans: BTreeMap<Offset, Span>,
+    spans: Spans,
     /// Acknowledgements whose outcome nobody knows yet.
     open_acks: Vec<AckId>,
     last_ack: u64,
@@ -105,7 +116,7 @@ impl ShareState {
             leader_epoch,
             start,
             end: start,
-            spans: BTreeMap::new(),
+            spans: Spans::default(),
             open_acks: Vec::new(),
             last_ack: 0,
             writing: None,
@@ -150,13 +161,49 @@ impl ShareState {
 
     /// The first record that may be delivered, or where new ones begin.
     pub fn next_fetch_offset(&self) -> Offset {
-        let available = self.spans.iter().find(|(_, span)| span.is_available());
-        available.map_or(self.end, |(&first, _)| first)
+        self.available().next().map_or(self.end, |(first, _)| first)
+    }
+
+    fn available(&self) -> impl Iterator<Item = (Offset, Offset)> {
+        self.spans.active().filter(|it| it.1.is_available()).map(|(first, span)| (first, span.last))
+    }
+
+    /// The offset from which on a fetch of `records` records needs no batch.
+    pub(crate) fn fetch_end(&self, records: i64, limits: &Limits) -> Offset {
+        let with_new_records = self.end.saturating_add(records);
+        let mut reached = self.next_fetch_offset();
+        if self.end - reached <= limits.records_max {
+            return with_new_records;
+        }
+        let mut left = records;
+        for (first, last) in self.available() {
+            if left <= 0 || first - reached > FETCH_GAP_MAX {
+                return reached;
+            }
+            reached = (last + 1).min(first + left);
+            left -= reached - first;
+        }
+        if left <= 0 || self.end - reached > FETCH_GAP_MAX { reached } else { with_new_records }
     }
 
     /// True if it makes sense to read for a member.
     pub fn can_acquire(&self, limits: &Limits) -> bool {
-        self.in_flight() < limits.records_max || self.next_fetch_offset() < self.end
+        self.capacity(limits) > 0 || self.next_fetch_offset() < self.end
+    }
+
+    /// The records that count towards `share.partition.max.record.locks`. Settled records do not, so a slow record holds up no other.
+    fn locks(&self) -> i64 {
+        self.in_flight() - self.spans.settled_records() - self.spans.backing_off_records()
+    }
+
+    /// An upper bound for the number of spans. Only a first delivery or a redelivery raises it.
+    fn tracked(&self) -> i64 {
+        self.in_flight() - self.spans.settled_records() + self.spans.settled_spans()
+    }
+
+    /// How many records may still get their first delivery.
+    fn capacity(&self, limits: &Limits) -> i64 {
+        (limits.records_max - self.locks()).min(TRACKED_MAX - self.tracked()).max(0)
     }
 
     /// Where the group begins has to be kept: it was found out here, or nobody is sure that the coordinator still has it.
@@ -169,26 +216,25 @@ impl ShareState {
         if to <= self.start {
             return false;
         }
-        self.split(to);
-        self.spans = self.spans.split_off(&to);
+        self.spans.remove(self.start, to - 1);
         self.start = to;
         self.end = self.end.max(to);
         self.advance_start();
         true
     }
 
-    /// When the first lock runs out; `None` if no record is locked.
+    /// When the first lock or back-off ends; `None` if no record has one.
     pub fn next_deadline(&self) -> Option<Ms> {
-        let locks = self.spans.values().filter_map(|span| match &span.phase {
+        let locks = self.spans.active().filter_map(|(_, span)| match &span.phase {
             Phase::Acquired { until, .. } if span.wanted.is_none() => Some(*until),
             _ => None,
         });
-        locks.min()
+        locks.chain(self.spans.first_waiting().map(|it| it.0)).min()
     }
 
     /// Takes records back whose locks have run out. True if any may be delivered again, or there is room for others.
     pub fn on_deadline(&mut self, now: Ms, limits: &Limits) -> bool {
-        self.take_back(limits, |_, until| until <= now)
+        self.take_back(limits, |_, until| until <= now) | self.end_backoffs(now)
     }
 
     /// Takes back what a member holds that has gone away. True as with [`on_deadline`](ShareState::on_deadline).
@@ -200,20 +246,15 @@ impl ShareState {
 
     /// Takes back every record that `is_taken` names by its holder and the end of its lock.
     fn take_back(&mut self, limits: &Limits, is_taken: impl Fn(&MemberId, Ms) -> bool) -> bool {
-        let mut any = false;
-        for span in self.spans.values_mut().filter(|span| span.wanted.is_none()) {
-            let Phase::Acquired { member, until } = &span.phase else { continue };
-            if !is_taken(member, *until) {
-                continue;
-            }
+        let is_taken = |span: &Span| {
+            span.wanted.is_none()
+                && matches!(&span.phase, Phase::Acquired { member, until } if is_taken(member, *until))
+        };
+        let any = self.spans.update_active(is_taken, |span| {
             span.phase = given_back(span, limits);
             span.unsaved = true;
-            any = true;
-        }
-        if any {
-            self.join_all();
-            self.advance_start();
-        }
+        });
+        self.advance_start();
         any
     }
 
@@ -227,46 +268,43 @@ impl ShareState {
             && self.start <= self.start_written
             && !self.tells_start
             && !self.resync
-            && !self.spans.values().any(is_busy)
+            && self.spans.backing_off_records() == 0
+            && !self.spans.active().any(|it| is_busy(it.1))
     }
 
     /// Records that are to be written to the dead-letter queue, each named once. The caller answers with
     /// [`dead_letter_done`](ShareState::dead_letter_done).
     pub fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
-        let mut letters = Vec::new();
-        for (&first, span) in &mut self.spans {
-            if let Phase::Archiving { cause, handed } = &mut span.phase
-                && !*handed
-            {
-                *handed = true;
-                letters.push(DeadLetter { first, last: span.last, count: span.count, cause: *cause });
+        let letters = self.spans.active().filter_map(|(first, span)| match span.phase {
+            Phase::Archiving { cause, handed: false } => {
+                Some(DeadLetter { first, last: span.last, count: span.count, cause })
             }
+            _ => None,
+        });
+        let letters: Vec<_> = letters.collect();
+        for &DeadLetter { first, last, cause, .. } in &letters {
+            self.spans.update(first, last, |span| span.phase = Phase::Archiving { cause, handed: true });
         }
         letters
     }
 
-    /// Records have reached the dead-letter queue, or never will.
+    /// Records have reached the dead-letter queue, or the group no longer has one.
     pub fn dead_letter_done(&mut self, first: Offset, last: Offset) {
-        self.split(first);
-        self.split(last + 1);
-        for (_, span) in self.spans.range_mut(first..=last) {
+        self.spans.update(first, last, |span| {
             if matches!(span.phase, Phase::Archiving { .. }) {
                 span.phase = Phase::Archived;
                 span.unsaved = true;
             }
-        }
-        self.join_all();
+        });
         self.advance_start();
     }
 
-    /// Makes `offset` the first of a span, if one covers it.
-    fn split(&mut self, offset: Offset) {
-        let Some((_, span)) = self.spans.range_mut(..offset).next_back() else { return };
-        if span.last >= offset {
-            let rest = span.clone();
-            span.last = offset - 1;
-            self.spans.insert(offset, rest);
-        }
+    /// Derives the cause of the loaded dead letters from their delivery counts, because the share coordinator does not store it.
+    pub(crate) fn infer_causes(&mut self, limits: &Limits) {
+        self.spans.update_active(
+            |span| matches!(span.phase, Phase::Archiving { .. }) && span.count >= limits.deliveries_max,
+            |span| span.phase = Phase::Archiving { cause: Cause::DeliveryCount, handed: false },
+        );
     }
 
     /// Covers what is between the end and `to`.
@@ -277,26 +315,10 @@ impl ShareState {
         }
     }
 
-    /// Joins neighbours that are alike.
-    fn join_all(&mut self) {
-        let mut joined: Vec<(Offset, Span)> = Vec::with_capacity(self.spans.len());
-        for (first, span) in std::mem::take(&mut self.spans) {
-            match joined.last_mut() {
-                Some((_, before)) if before.is_like(&span) => {
-                    before.last = span.last;
-                }
-                _ => joined.push((first, span)),
-            }
-        }
-        self.spans = joined.into_iter().collect();
-    }
-
     /// Moves the start past everything that the group is done with.
     fn advance_start(&mut self) {
-        while let Some(first) = self.spans.first_entry()
-            && first.get().phase.is_terminal()
-        {
-            self.start = first.remove().last + 1;
+        while let Some(last) = self.spans.pop_settled() {
+            self.start = last + 1;
         }
         if self.spans.is_empty() {
             self.start = self.end;
@@ -307,13 +329,15 @@ impl ShareState {
     /// That the invariants hold.
     fn check(&self) {
         if cfg!(debug_assertions) {
-            let mut at = self.start;
-            for (&first, span) in &self.spans {
+            let (mut at, mut settled) = (self.start, 0);
+            for (first, span) in self.spans.iter() {
+                settled += if span.phase.is_terminal() { span.last - first + 1 } else { 0 };
                 assert_eq!(first, at, "spans follow each other");
                 assert!(span.last >= first, "spans are not empty");
                 at = span.last + 1;
             }
             assert_eq!(at, self.end, "spans reach the end");
+            assert_eq!(settled, self.spans.settled_records(), "the settled records are counted");
         }
     }
 }

@@ -23,6 +23,8 @@ pub(super) enum Phase {
     Available,
     /// Delivered to a member, which holds it until then, on the monotonic clock.
     Acquired { member: MemberId, until: Ms },
+    /// Available from `until` on, on the monotonic clock.
+    BackingOff { until: Ms },
     /// Processed.
     Acknowledged,
     /// Given up, and on its way to the dead-letter queue (KIP-1191). `handed` once it is somebody's to write it there.
@@ -35,7 +37,7 @@ impl Phase {
     /// Kafka's number. That a record is acquired is not kept: a new leader delivers it again.
     pub(super) fn code(&self) -> i8 {
         match self {
-            Phase::Available | Phase::Acquired { .. } => 0,
+            Phase::Available | Phase::Acquired { .. } | Phase::BackingOff { .. } => 0,
             Phase::Acknowledged => 2,
             Phase::Archiving { .. } => 3,
             Phase::Archived => 4,
@@ -75,11 +77,24 @@ pub(super) struct Span {
     pub(super) together: i64,
     /// True for the marker of a transaction while somebody holds it: it is handed out once, and done with whatever becomes of that.
     pub(super) is_marker: bool,
+    /// True once the back-off after the last delivery has been decided.
+    pub(super) has_backed_off: bool,
 }
 
 impl Span {
     pub(super) fn new(last: Offset, phase: Phase, count: i16) -> Span {
-        Span { last, phase, count, wanted: None, unsaved: false, together: 0, is_marker: false }
+        let (unsaved, is_marker, has_backed_off) = (false, false, false);
+        Span { last, phase, count, wanted: None, unsaved, together: 0, is_marker, has_backed_off }
+    }
+
+    /// False if the span is persisted and either settled or backing off. Most requests can then skip it.
+    pub(super) fn is_active(&self) -> bool {
+        self.unsaved || !(self.phase.is_terminal() || matches!(self.phase, Phase::BackingOff { .. }))
+    }
+
+    /// True if a delivery has ended without settling the records, and their back-off is not decided yet.
+    pub(super) fn is_returned(&self) -> bool {
+        self.is_available() && self.count > 0 && !self.has_backed_off
     }
 
     /// True if it may be delivered now.
@@ -100,7 +115,7 @@ impl Span {
     /// True if the next span may be joined with it.
     pub(super) fn is_like(&self, next: &Span) -> bool {
         // Of what is done with, nobody asks how much came together.
-        if !self.phase.is_terminal() && self.together != next.together {
+        if !self.phase.is_terminal() && (self.together, self.has_backed_off) != (next.together, next.has_backed_off) {
             return false;
         }
         (&self.phase, self.count, &self.wanted, self.unsaved, self.is_marker)

@@ -1,25 +1,27 @@
 //! The state on its way to the share coordinator.
 
 use super::ShareState;
-use super::span::AckId;
+use super::span::{AckId, Span};
 use crate::coordinator::share::StateBatch;
 use crate::coordinator::share::command::Write;
-use crate::types::ErrorCode;
+use crate::types::{ErrorCode, Offset};
 
 impl ShareState {
     /// What has to be kept now, if anything has and no write is under way. It shows the state in which the partition will be
     /// once it is kept.
     pub fn begin_write(&mut self) -> Option<Write> {
+        if self.writing.is_some() {
+            return None;
+        }
         let has_changed = self.start > self.start_written
             || self.resync
             || !self.open_acks.is_empty()
-            || self.spans.values().any(|span| span.unsaved);
-        let due = has_changed || self.tells_start;
-        if self.writing.is_some() || !due {
+            || self.spans.active().any(|(_, span)| span.unsaved);
+        if !has_changed && !self.tells_start {
             return None;
         }
         let mut start = self.start;
-        for span in self.spans.values().take_while(|span| span.prospect().is_terminal()) {
+        for (_, span) in self.spans.iter().take_while(|(_, span)| span.prospect().is_terminal()) {
             start = span.last + 1;
         }
         let mut write = Write {
@@ -31,28 +33,27 @@ impl ShareState {
             delivery_complete_count: -1,
             batches: Vec::new(),
         };
-        let mut complete: i64 = 0;
-        for (&first, span) in &mut self.spans {
-            let changed = span.wanted.is_some() || span.unsaved || self.resync;
-            span.unsaved = false;
-            if span.last < start {
-                continue;
+        // Every record before the new start offset is settled or about to be.
+        let mut complete = self.spans.settled_records() - (start - self.start);
+        let (mut all, mut active) = (self.spans.iter(), self.spans.active());
+        let spans: &mut dyn Iterator<Item = (Offset, &Span)> = if self.resync { &mut all } else { &mut active };
+        for (first, span) in spans {
+            if span.wanted.is_some() && span.prospect().is_terminal() {
+                complete += span.last - first + 1;
             }
-            let (state, last) = (span.prospect().code(), span.last);
-            if span.prospect().is_terminal() {
-                complete += last - first + 1;
-            }
-            if changed {
+            if span.last >= start && (span.wanted.is_some() || span.unsaved || self.resync) {
+                let (state, last) = (span.prospect().code(), span.last);
                 push(&mut write.batches, StateBatch { first, last, state, count: span.count });
             }
         }
+        drop((all, active));
+        self.spans.update_active(|span| span.unsaved, |span| span.unsaved = false);
         if has_changed {
             write.delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
         }
         self.writing = Some(AckId(self.last_ack));
         self.start_written = start;
         (self.tells_start, self.resync) = (false, false);
-        self.join_all();
         Some(write)
     }
 
@@ -60,14 +61,13 @@ impl ShareState {
     /// held as before; whether the coordinator has them is not known.
     pub fn end_write(&mut self, outcome: Result<(), ErrorCode>) -> Vec<(AckId, Result<(), ErrorCode>)> {
         let Some(up_to) = self.writing.take() else { return Vec::new() };
-        for span in self.spans.values_mut() {
-            let Some(wanted) = span.wanted.take_if(|wanted| wanted.ack <= up_to) else { continue };
-            if outcome.is_ok() {
+        let is_written = |span: &Span| span.wanted.as_ref().is_some_and(|wanted| wanted.ack <= up_to);
+        self.spans.update_active(is_written, |span| {
+            if let Some(wanted) = span.wanted.take().filter(|_| outcome.is_ok()) {
                 span.phase = wanted.phase;
             }
-        }
+        });
         self.resync |= outcome.is_err();
-        self.join_all();
         self.advance_start();
         self.open_acks.extract_if(.., |ack| *ack <= up_to).map(|ack| (ack, outcome)).collect()
     }

@@ -27,6 +27,7 @@ pub mod offset_fetch_request;
 pub mod raft;
 pub mod read_share_group_state_summary_request;
 pub mod read_share_group_state_summary_response;
+pub mod redeliver_share_records;
 pub mod remote_log;
 pub mod replica_synced;
 pub mod report_racks;

@@ -145,6 +145,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10071 => &messages::restore::RestoreLogsRequest::LAYOUT,
         10080 => &messages::report_racks::ReportRacksRequest::LAYOUT,
         10090 => &messages::user_groups::AlterUserGroupsRequest::LAYOUT,
+        10091 => &messages::redeliver_share_records::RedeliverShareRecordsRequest::LAYOUT,
         _ => return None,
     })
 }

@@ -136,6 +136,7 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10071 => &messages::restore::RestoreLogsResponse::LAYOUT,
         10080 => &messages::report_racks::ReportRacksResponse::LAYOUT,
         10090 => &messages::user_groups::AlterUserGroupsResponse::LAYOUT,
+        10091 => &messages::redeliver_share_records::RedeliverShareRecordsResponse::LAYOUT,
         _ => return None,
     })
 }

@@ -1,0 +1,77 @@
+//! Writes the dead letters of one share partition. Their records stay unsettled until the dead-letter topic has them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::dead_letters::{DeadLetterError, DeadLetters};
+use super::partition::{Inner, Phase, SharePartition};
+use super::state::DeadLetter;
+use crate::types::Offset;
+
+/// The first pause after a failed write, and the longest.
+const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
+
+impl SharePartition {
+    /// Returns when all of `letter` is written, or when this broker no longer serves the share partition.
+    pub(super) async fn write_letter(self: Arc<Self>, queues: Arc<DeadLetters>, mut letter: DeadLetter) {
+        // The turn is kept between attempts, so that an unavailable topic gets a few requests and not one for each letter.
+        let _turn = self.letters.acquire().await;
+        let mut pause = RETRY.0;
+        // The next leader finds the records in the stored state.
+        while letter.first <= letter.last && matches!(self.inner.lock().phase, Phase::Active(_)) {
+            let settings = self.settings();
+            let Some(topic) = &settings.dead_letter_topic else {
+                tracing::warn!(
+                    "Archiving offsets {} to {} of {} without dead letters: errors.deadletterqueue.topic.name has been removed",
+                    letter.first,
+                    letter.last,
+                    self.name()
+                );
+                return self.letters_done(letter.first, letter.last);
+            };
+            match queues.write(self.key(), self.partition(), &settings, &letter).await {
+                Ok(last) => {
+                    self.letters_done(letter.first, last);
+                    (letter.first, pause) = (last + 1, RETRY.0);
+                }
+                Err(error) => {
+                    self.letters_failed(topic, &error);
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(RETRY.1);
+                }
+            }
+        }
+    }
+
+    fn name(&self) -> String {
+        let key = self.key();
+        format!("{}-{} in share group {}", self.partition().topic(), key.partition, key.group.escape_debug())
+    }
+
+    fn letters_done(&self, first: Offset, last: Offset) {
+        let mut inner = self.inner.lock();
+        let Inner { phase: Phase::Active(state), waiters, letter_failure, .. } = &mut *inner else { return };
+        state.dead_letter_done(first, last);
+        waiters.wake_all();
+        let has_recovered = letter_failure.take().is_some();
+        drop(inner);
+        self.has_changed();
+        if has_recovered {
+            tracing::info!("Dead letters of {} no longer wait", self.name());
+        }
+    }
+
+    fn letters_failed(&self, topic: &str, error: &DeadLetterError) {
+        let mut inner = self.inner.lock();
+        let since = inner.letter_failure.as_ref().map(|(since, _)| *since);
+        inner.letter_failure = Some((since.unwrap_or(self.now()), error.to_string()));
+        drop(inner);
+        if since.is_none() {
+            tracing::warn!(
+                "Failed to write dead letters of {} to {}: {error}. The records stay unsettled until that succeeds",
+                self.name(),
+                topic.escape_debug()
+            );
+        }
+    }
+}
