@@ -514,7 +514,7 @@ RPCS = [
     mirror_call("AlterRestore", 10070, "ids", lambda n: '{"Change":[{"Seal":[' + listed(f'"{TOPIC_ID}"', n) + "]},true]}", 500_000 - 4, "500000 JSON values"),
     filled("RestoreLogs", 10071, "batches", lambda _, size: struct.pack(">i", 1000) + b"\2" + UUID + bytes(20) + b"\2" + small_batches(size) + bytes(2)),
     long_text("AlterUserGroups", 10090, b"\2", compact(b"g") + b"\1\0\0"),
-    long_text("RedeliverShareRecords", 10091, b"", bytes(24) + b"\1\0"),
+    long_text("RedeliverShareRecords", 10091, b"", bytes(24) + b"\1"),
     long_text("ReportRacks", 10080, bytes(16) + b"\2", b"\1"),
 ]
 INPUTS = [*REGISTRY, *CONSOLE, *RPCS]
