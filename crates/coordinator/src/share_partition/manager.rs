@@ -133,6 +133,11 @@ impl SharePartitions {
         first.1
     }
 
+    /// Makes the next load of a share partition that has failed start its back-offs again, as a new leader does.
+    pub(super) fn restart_backoffs(&self, key: &ShareKey) {
+        self.first_loads.lock().remove(&(key.topic, key.partition));
+    }
+
     /// The former name of [`SharePartitions::check_states`].
     #[deprecated(note = "use `check_states`")]
     pub fn session_begun(&self, group: &Arc<str>, partitions: &[TopicIdPartition]) {

@@ -320,6 +320,9 @@ impl SharePartition {
             }
         }
         self.serve(&of).await;
+        if !self.inner.lock().retires {
+            of.restart_backoffs(&self.key);
+        }
         of.forget(&self);
     }
 
@@ -402,10 +405,11 @@ impl SharePartition {
                 let Inner { phase: Phase::Active(state), redeliveries, retires, .. } = &mut *inner else {
                     return;
                 };
+                let letters = state.take_stored_dead_letters();
                 let has_requests = may_write && !redeliveries.is_empty();
                 let write = if may_write && !(has_requests && may_redeliver) { state.begin_write() } else { None };
                 let is_redelivery_turn = has_requests && write.is_none();
-                (write, state.take_dead_letters(), state.next_deadline(), *retires, is_redelivery_turn)
+                (write, letters, state.next_deadline(), *retires, is_redelivery_turn)
             };
             if is_redelivery_turn {
                 (write, redelivery) = self.begin_redelivery().unzip();

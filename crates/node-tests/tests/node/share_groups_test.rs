@@ -329,7 +329,7 @@ fn lose_queue(node: &Node, name: &str) {
 }
 
 #[test]
-fn dead_letters_wait_together_for_a_queue_that_nobody_leads() {
+fn dead_letters_wait_without_limit_until_the_group_has_no_topic_for_them() {
     on_a_node(|machine, mut client| async move {
         let node = machine.node().expect("the node runs");
         configure(&mut client, "errors.deadletterqueue.topic.name", "dlq.g").await;
@@ -345,20 +345,20 @@ fn dead_letters_wait_together_for_a_queue_that_nobody_leads() {
         let mut request = fetch(node, "m", 2, 0, Some((0, 39)));
         let batch = &mut request.topics[0].partitions[0].acknowledgement_batches[0];
         batch.acknowledge_types = [ACCEPT, REJECT].repeat(20);
-        let began = Instant::now();
         let (answer, _) = timed(&mut client, &request).await;
         assert_eq!(partitions(&answer)[0].acknowledge_error_code, 0);
         let topic = node.broker.replicas.partition("t", 0).expect("the partition").topic_id();
-        loop {
-            let told = node.broker.share.states().summarize(Arc::from("g"), vec![(topic, 0)]).await;
-            let start = told[0].2.as_ref().map(|summary| summary.start_offset);
-            if start == Ok(40) {
-                break;
-            }
-            assert!(began.elapsed() < Duration::from_secs(20), "one after the other: {start:?}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert!(began.elapsed() > Duration::from_secs(14), "they are tried again for as long as Kafka does");
+        let key = ShareKey { group: Arc::from("g"), topic, partition: 0 };
+        let status = || node.broker.share.get(&key).and_then(|share| share.status()).expect("it is loaded");
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!((status().start, status().awaiting_dead_letter), (1, 20));
+        assert!(status().dead_letter_failure.is_some_and(|it| it.for_ms > 100_000), "{:?}", status());
+        let stored = node.broker.share.stored_status(&key).await.expect("the state").expect("a start offset");
+        assert_eq!(stored.awaiting_dead_letter, 20, "the next leader would find them");
+
+        configure(&mut client, "errors.deadletterqueue.topic.name", "").await;
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert_eq!((status().start, status().dead_letter_failure), (40, None));
     });
 }
 

@@ -361,3 +361,27 @@ fn keys_have_kafkas_form() {
         assert_eq!(ShareKey::parse(bad), None, "{bad}");
     }
 }
+
+#[test]
+fn records_are_reopened_once_and_a_delayed_write_cannot_close_them() {
+    let mut machine = Machine::new(500);
+    machine.initialize(0, 3, 0).unwrap();
+    machine.read(0, 1).unwrap();
+    let batch = |first, last, state, count| StateBatch { first, last, state, count };
+    let batches = vec![batch(100, 101, 0, 1), batch(102, 104, 2, 1)];
+    let progress = Write { state_epoch: 3, leader_epoch: 1, start_offset: 100, delivery_complete_count: 3, batches };
+    machine.write(0, progress.clone()).unwrap();
+
+    let request = reopen::request(3, 1, &[7, 103]);
+    assert_eq!(machine.write(0, request.clone()), Ok(()));
+    assert_eq!(machine.write(0, request), Err(ErrorCode::FencedStateEpoch));
+    assert_eq!(machine.write(0, progress), Err(ErrorCode::FencedStateEpoch));
+    assert_eq!(machine.write(0, reopen::request(4, 0, &[8])), Err(ErrorCode::FencedLeaderEpoch));
+
+    let found = machine.read(0, 1).unwrap();
+    assert_eq!((found.state_epoch, found.start_offset), (4, 7));
+    let available = found.batches.iter().filter(|it| it.state == 0);
+    assert_eq!(available.copied().collect::<Vec<_>>(), [batch(7, 7, 0, 0), batch(100, 101, 0, 1), batch(103, 103, 0, 0)]);
+    assert_eq!(machine.summary(0).unwrap().delivery_complete_count, 94);
+    assert_eq!(machine.loaded(0), machine.hard);
+}

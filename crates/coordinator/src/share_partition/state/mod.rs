@@ -275,7 +275,20 @@ impl ShareState {
     /// Records that are to be written to the dead-letter queue, each named once. The caller answers with
     /// [`dead_letter_done`](ShareState::dead_letter_done).
     pub fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
-        let letters = self.spans.active().filter_map(|(first, span)| match span.phase {
+        self.take_letters(|_| true)
+    }
+
+    /// Only those that the share coordinator has stored. A next leader would deliver the others again, and a record could then be both
+    /// accepted and a dead letter.
+    pub(crate) fn take_stored_dead_letters(&mut self) -> Vec<DeadLetter> {
+        if self.writing.is_some() || self.resync {
+            return Vec::new();
+        }
+        self.take_letters(|span| !span.unsaved)
+    }
+
+    fn take_letters(&mut self, is_due: impl Fn(&Span) -> bool) -> Vec<DeadLetter> {
+        let letters = self.spans.active().filter(|it| is_due(it.1)).filter_map(|(first, span)| match span.phase {
             Phase::Archiving { cause, handed: false } => {
                 Some(DeadLetter { first, last: span.last, count: span.count, cause })
             }
@@ -361,3 +374,7 @@ fn given_up(cause: Cause, limits: &Limits) -> Phase {
 #[cfg(test)]
 #[path = "state_test.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "queue_test.rs"]
+mod queue_tests;

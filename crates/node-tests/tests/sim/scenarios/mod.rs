@@ -36,6 +36,9 @@ mod planned_change;
 #[path = "probe_load_test.rs"]
 mod probe_load;
 
+#[path = "queue_test.rs"]
+mod queue;
+
 #[path = "replaced_logs_test.rs"]
 mod replaced_logs;
 
