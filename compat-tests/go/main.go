@@ -447,7 +447,7 @@ func kafkaGoBulk() {
 }
 
 func main() {
-	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "franz-schemas": franzSchemas, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst, "sarama-bulk": saramaBulk, "kafka-go-bulk": kafkaGoBulk}
+	checks := map[string]func(){"franz-produce": franzProduce, "franz-group": franzGroup, "franz-admin": franzAdmin, "franz-txn": franzTxn, "franz-login": franzLogin, "franz-schemas": franzSchemas, "franz-share": franzShare, "sarama": saramaAll, "kafka-go": kafkaGo, "kafka-go-reader-first": kafkaGoReaderFirst, "sarama-bulk": saramaBulk, "kafka-go-bulk": kafkaGoBulk}
 	if len(os.Args) != 4 || checks[os.Args[3]] == nil {
 		fmt.Fprintln(os.Stderr, "go-client BOOTSTRAP NAME CHECK")
 		os.Exit(2)

@@ -292,7 +292,7 @@ const GO_SWITCHES_FROM: u32 = 21;
 fn go() -> Result<(), String> {
     let client = compat().join("go-client");
     let inputs =
-        ["go.mod", "go.sum", "main.go", "schemas.go"].map(|f| PathBuf::from("compat-tests/go").join(f));
+        ["go.mod", "go.sum", "main.go", "schemas.go", "share.go"].map(|f| PathBuf::from("compat-tests/go").join(f));
     once("go", &inputs, &client, || {
         let build = ["build", "-C", "compat-tests/go", "-o", &client.to_string_lossy(), "."];
         quietly(command(go_program()?, &build)).map(|_| ())

@@ -7,6 +7,7 @@ mod lagging;
 mod librdkafka;
 mod memory;
 mod production;
+mod queue;
 mod replication;
 mod transactions;
 
@@ -280,6 +281,9 @@ pub(crate) const ALL: &[Scenario] = &[
     fixed_rate::FIXED_RATE,
     lagging::CONSUMER,
     transactions::ONE_PRODUCER,
+    queue::ONE_WORKER,
+    queue::FIFTY_WORKERS,
+    queue::BACKOFF,
     replication::MAX,
     replication::SMALL,
     counts::RECORD,

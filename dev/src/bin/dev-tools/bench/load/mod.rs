@@ -8,6 +8,7 @@ pub(crate) mod fixed_rate;
 pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod produce;
+pub(crate) mod queue;
 pub(crate) mod scatter;
 pub(crate) mod skewed;
 pub(crate) mod transactions;
