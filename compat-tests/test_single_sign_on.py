@@ -272,6 +272,16 @@ def test_a_refresh_repeats_the_scope_if_needed_and_its_absence_is_logged(provide
     until("the node warns", lambda: "issued no refresh token" in node.log.read_text())
 
 
+def test_a_session_outlives_a_key_rotation_that_the_listener_has_not_seen_yet(provider, node):
+    browser = sign_on(provider, node)
+    provider.set_new_key("unpublished")
+    provider.set_user("alice", ["search"])
+    until("a refresh meets the unknown key", lambda: identity(browser) and 'no signing key with kid "two"' in node.log.read_text())
+    assert identity(browser) == ["User:alice", "Group:payments"]
+    provider.set_new_key("published")
+    until("the session has the new token", lambda: identity(browser) == ["User:alice", "Group:search"])
+
+
 def test_a_refresh_cannot_change_the_user(provider, node):
     browser = sign_on(provider, node)
     provider.forge(access_token={"preferred_username": "carol"})

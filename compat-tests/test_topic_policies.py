@@ -131,6 +131,7 @@ def test_a_producer_learns_that_automatic_creation_is_rejected(cluster):
         return [len(re.findall("Failed to auto-create topic typo: .*topic.policy.name.pattern", node.since_start())) for node in cluster.nodes]
 
     assert max(until("the rejection is logged", lambda: any(logged()) and logged())) == 1
+    assert "may not be created automatically" in cli(cluster, "produce typo", status=1, stdin="x\n").stderr
 
 
 def test_dry_runs_count_partitions_together(new_broker):

@@ -24,6 +24,8 @@ const state = {
   outage: null,
   // "scope" rejects a refresh without one, as Microsoft Entra ID can, and "none" issues no refresh token.
   refresh: null,
+  // With "unpublished" or "published", access tokens name a new key, which the key set then lacks or has.
+  newKey: null,
   // The grant type and the outcome of each token request, and each revocation.
   events: [],
 };
@@ -36,8 +38,9 @@ const confirmation = (title, id, extra = "") => async (ctx, form) => {
 const library = () => import(pathToFileURL(require.resolve("oidc-provider")));
 const claimsOf = (user) => ({ preferred_username: user, realm_access: { roles: state.users[user] } });
 
-function forge(token, changes) {
-  const [header, claims] = token.split(".");
+function forge(token, changes, kid = "one") {
+  const [original, claims] = token.split(".");
+  const header = Buffer.from(JSON.stringify({ ...JSON.parse(Buffer.from(original, "base64url")), kid })).toString("base64url");
   const changed = { ...JSON.parse(Buffer.from(claims, "base64url")), ...changes };
   const signed = `${header}.${Buffer.from(JSON.stringify(changed)).toString("base64url")}`;
   return `${signed}.${crypto.sign("sha256", Buffer.from(signed), privateKey).toString("base64url")}`;
@@ -117,7 +120,9 @@ async function main() {
     await next();
     if (ctx.oidc?.route === "device_authorization") ctx.body.interval = 1;
     if (ctx.oidc?.route === "revocation") state.events.push(`revocation ${ctx.status}`);
+    if (ctx.oidc?.route === "jwks" && state.newKey === "published") ctx.body = { keys: [...ctx.body.keys, { ...ctx.body.keys[0], kid: "two" }] };
     if (ctx.oidc?.route !== "token") return;
+    if (state.newKey && ctx.body.access_token) ctx.body.access_token = forge(ctx.body.access_token, {}, "two");
     state.events.push(`${ctx.oidc.params?.grant_type} ${ctx.body.error ?? "ok"}`);
     for (const [name, changes] of Object.entries(state.forged)) {
       if (ctx.body[name]) ctx.body[name] = forge(ctx.body[name], changes);

@@ -77,13 +77,16 @@ class OidcProvider:
     def set_refresh(self, rule: Literal["scope", "none"]) -> None:
         self._change(refresh=rule)
 
+    def set_new_key(self, state: Literal["unpublished", "published"]) -> None:
+        self._change(newKey=state)
+
     def events(self) -> list[str]:
         """The grant type and the outcome of each token request so far, such as `refresh_token ok`, and each `revocation 200`."""
         return self._change()
 
     def reset(self) -> None:
         """Undoes everything but users and consoles."""
-        self._change(tokenSeconds=3600, forged={}, outage=None, refresh=None, events=[])
+        self._change(tokenSeconds=3600, forged={}, outage=None, refresh=None, newKey=None, events=[])
 
     # Settings
 

@@ -6,6 +6,7 @@ use super::acls::{Acl, supported_operations};
 use super::quotas::{DEFAULT_ENTITY, QuotaEntity};
 use super::{text, units};
 use crate::security::acl::HostRange;
+use crate::security::principal::GROUP_PREFIX;
 use crate::types::Ms;
 
 /// Checks a setting or a quota as it was written, before its unit is expanded.
@@ -71,7 +72,7 @@ pub fn quota_entity(entity: &QuotaEntity) -> Option<String> {
         name if kind == "user" && name.starts_with("User:") => {
             Some(format!("The quota of {name} matches no client. Name the user without User:"))
         }
-        name if kind == "user" && name.starts_with("Group:") => {
+        name if kind == "user" && name.starts_with(GROUP_PREFIX) => {
             Some(format!("The quota of {name} matches no client. A quota applies to a user, not to a group"))
         }
         _ => None,

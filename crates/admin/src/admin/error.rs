@@ -52,7 +52,8 @@ impl From<ErrorCode> for KafkaError {
 impl std::fmt::Display for KafkaError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.code.name())?;
-        if let Some(message) = &self.message {
+        // Some responses repeat the name of the error as their message.
+        if let Some(message) = self.message.as_ref().filter(|it| *it != self.code.name()) {
             write!(f, ": {}", message.trim_end_matches('.'))?;
         }
         self.next_step().map_or(Ok(()), |step| write!(f, ". {step}"))
@@ -127,5 +128,16 @@ fn is_missing(code: ErrorCode) -> bool {
 impl From<ErrorCode> for AdminError {
     fn from(code: ErrorCode) -> AdminError {
         AdminError::Kafka(code.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_repeats_the_name_of_its_error_is_left_out() {
+        let error = KafkaError::new(ErrorCode::GroupAuthorizationFailed, "GROUP_AUTHORIZATION_FAILED");
+        assert_eq!(error.to_string().matches("GROUP_AUTHORIZATION_FAILED").count(), 1, "{error}");
     }
 }

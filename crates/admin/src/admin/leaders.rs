@@ -22,6 +22,12 @@ impl Leaders {
         let response = at_any_broker(client, || client.request_metadata(topics, may_create)).await?;
         for mut topic in response.topics {
             let name = topic.name.as_ref().map_or_else(String::new, |name| name.to_string());
+            if topic.error_code == ErrorCode::PolicyViolation.code() {
+                let why = format!(
+                    "Topic {name} does not exist, and may not be created automatically. `ottla topics create --dry-run` names the rule"
+                );
+                return Err(KafkaError::new(ErrorCode::PolicyViolation, why).into());
+            }
             if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
                 KafkaError::check(topic.error_code, Some(&format!("Topic {name}")))?;
                 topic.partitions.sort_by_key(|partition| partition.partition_index);

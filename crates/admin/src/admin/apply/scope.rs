@@ -8,6 +8,7 @@ use super::manifest::USER_GROUPS;
 use super::{ApplyError, Position};
 use crate::admin::acls::Acl;
 use crate::admin::quotas::QuotaEntity;
+use crate::security::principal::GROUP_PREFIX;
 
 /// The keys of a scope. Arrays in this module have the same order.
 const KEYS: [&str; 5] = ["topics", "users", "clientIds", "groups", USER_GROUPS];
@@ -47,7 +48,7 @@ fn patterns(list: &Node) -> Result<Vec<String>, ApplyError> {
         if text.starts_with("User:") {
             return Err(node.at.error("Name the user without User:"));
         }
-        if text.starts_with("Group:") {
+        if text.starts_with(GROUP_PREFIX) {
             return Err(node.at.error("Name the group under userGroups, without Group:"));
         }
         Ok(text)
@@ -148,7 +149,7 @@ impl Scope {
     /// An ACL belongs to its principal. One for `User:*` belongs to the whole cluster.
     pub(super) fn owns_acl(&self, acl: &Acl) -> bool {
         let user = acl.principal.strip_prefix("User:");
-        let group = acl.principal.strip_prefix("Group:");
+        let group = acl.principal.strip_prefix(GROUP_PREFIX);
         if user.is_some_and(|it| self.is_excluded(NameKind::User, it))
             || group.is_some_and(|it| self.is_excluded(NameKind::UserGroup, it))
             || (acl.pattern.resource_type == "TOPIC"

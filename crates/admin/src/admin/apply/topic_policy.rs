@@ -116,10 +116,7 @@ pub(super) async fn replay(client: &AdminClient, plan: &Plan) -> Result<(), Appl
             .check(before.as_ref(), &after, total)
             .map_err(|message| change.locate(KafkaError::new(ErrorCode::PolicyViolation, message).into()))?;
         if !is_internal(after.name) {
-            total += after
-                .partitions
-                .unwrap_or(0)
-                .saturating_sub(before.and_then(|it| it.partitions).unwrap_or(0));
+            total += after.added_partitions(before.as_ref());
         }
     }
     Ok(())

@@ -48,8 +48,7 @@ impl<'a> PolicyCheck<'a> {
         if self.policy.is_empty() {
             return Ok(());
         }
-        let added =
-            after.partitions.unwrap_or(0).saturating_sub(before.and_then(|it| it.partitions).unwrap_or(0));
+        let added = after.added_partitions(before);
         let existing = if added > 0 && self.policy.limits_cluster_partitions() {
             *self.existing_partitions.get_or_init(|| {
                 let counted = self.image.topics().iter().filter(|it| !topic_policy::is_internal(&it.name));

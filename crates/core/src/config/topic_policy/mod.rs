@@ -87,6 +87,11 @@ impl<'a> TopicShape<'a> {
     pub fn named(name: &'a str) -> TopicShape<'a> {
         TopicShape { name, ..TopicShape::default() }
     }
+
+    /// The partitions that this shape has beyond those of `before`.
+    pub fn added_partitions(&self, before: Option<&TopicShape<'_>>) -> usize {
+        self.partitions.unwrap_or(0).saturating_sub(before.and_then(|it| it.partitions).unwrap_or(0))
+    }
 }
 
 /// One value that a rule does not allow.
@@ -224,8 +229,7 @@ impl TopicPolicy {
         cluster_partitions: usize,
     ) -> Result<(), String> {
         let mut found = self.violations(after);
-        let partitions = |topic: &TopicShape<'_>| topic.partitions.unwrap_or(0);
-        let added = partitions(after).saturating_sub(before.map_or(0, partitions));
+        let added = after.added_partitions(before);
         if added > 0 && !self.is_exempt(after.name) {
             found.extend(self.cluster_violation(cluster_partitions.saturating_add(added)));
         }

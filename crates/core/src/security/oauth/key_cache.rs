@@ -151,6 +151,11 @@ impl KeyCache {
         self.verify_with(&current, token)
     }
 
+    pub(super) fn lacks_key_of(&self, token: &Jwt<'_>) -> bool {
+        let current = self.state.borrow().clone();
+        matches!(self.verify_with(&current, token), Err(SignatureError::UnknownKey(_)))
+    }
+
     fn verify_with(&self, state: &State, token: &Jwt<'_>) -> Result<(), SignatureError> {
         let why = match &state.keys {
             Some((keys, loaded)) if self.expiry.is_none_or(|it| loaded.elapsed() < it) => {

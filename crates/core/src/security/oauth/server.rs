@@ -85,6 +85,10 @@ impl ServerMechanism for OAuthServer {
     fn claim_rules(&self) -> Option<&ClaimRules> {
         Some(&self.0.rules)
     }
+
+    fn lacks_key_of(&self, token: &str) -> bool {
+        Jwt::parse(token).is_ok_and(|token| self.0.keys.lacks_key_of(&token))
+    }
 }
 
 impl TokenValidator {

@@ -116,6 +116,12 @@ impl SaslServer {
         self.claim_rules().is_some_and(|rules| rules.accepts_issuer(issuer))
     }
 
+    /// True if the token's signing key has not been fetched, so that a later attempt may succeed.
+    #[doc(hidden)]
+    pub fn lacks_key_of(&self, token: &str) -> bool {
+        self.find("OAUTHBEARER").is_some_and(|it| it.server.lacks_key_of(token))
+    }
+
     /// Tries PLAIN and SCRAM, as far as they are enabled. SCRAM costs a key derivation, so the caller limits the rate.
     pub async fn check_password(
         &self,

@@ -48,6 +48,11 @@ pub(crate) trait ServerMechanism: Send + Sync {
     fn claim_rules(&self) -> Option<&ClaimRules> {
         None
     }
+
+    /// True if the mechanism checks tokens, and does not have the signing key of this one.
+    fn lacks_key_of(&self, _token: &str) -> bool {
+        false
+    }
 }
 
 /// One authentication of one client.

@@ -54,6 +54,8 @@ impl Identification {
             let (principal, expires_at) = party.principal_of_id_token(grant)?;
             return Ok(Login::of_single_sign_on(principal, Some(expires_at)));
         };
+        // After a key rotation, a listener fetches the new key within seconds. That must not end a session.
+        let lacks_key = servers.iter().any(|server| server.lacks_key_of(grant.access_token()));
         let mut failure = String::new();
         for server in servers {
             match server.check_token(grant.access_token()).await {
@@ -63,7 +65,7 @@ impl Identification {
                 Err(error) => failure = error.detail,
             }
         }
-        Err(OidcError::Invalid(failure))
+        Err(if lacks_key { OidcError::Unavailable(failure) } else { OidcError::Invalid(failure) })
     }
 }
 
