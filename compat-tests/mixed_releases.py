@@ -227,6 +227,16 @@ def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unu
     restart_as(released)
 
 
+def test_a_new_broker_forwards_no_acl_for_a_group_to_an_old_controller(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    cluster = ends(Cluster("mixed-forwarding", nodes=2, controllers=1, properties=authorizer))
+    old, new = cluster.nodes
+    old.program = released
+    cluster.start()
+    done = cli(new, "acls add --deny-principal Group:guests --operation Read --topic orders", status=1)
+    assert "need every node to be upgraded" in done.stdout + done.stderr
+
+
 def test_a_topic_policy_waits_for_the_upgrade_and_survives_a_rollback(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
     cluster = ends(Cluster("mixed-policy", nodes=2, controllers=1))
     controller, broker = cluster.nodes

@@ -1,4 +1,5 @@
 """Groups of users in ACLs, from the cluster's lists and from OAuth tokens, at every entrance."""
+import base64
 import json
 import struct
 
@@ -22,7 +23,8 @@ from test_rotation import CREATE_TOKEN, SASL_AUTHENTICATE, SASL_HANDSHAKE, call,
 pytestmark = pytest.mark.ottla_only("its authorizer has no groups")
 
 MECHANISM, TOKEN_KEY = "SCRAM-SHA-512", "token-key"
-TOPIC_AUTHORIZATION_FAILED = 29
+TOPIC_AUTHORIZATION_FAILED, TOKEN_NOT_FOUND, OWNER_MISMATCH = 29, 62, 63
+EXPIRE_TOKEN = 40
 MARKUP = "<b>a,b;c</b>"
 SOURCES = pytest.mark.parametrize("source", ["list", "claim"])
 
@@ -199,6 +201,16 @@ def test_a_delegation_token_has_the_claimed_groups_of_its_owner(site):
     assert "pay.open" in listed and "pay.secret" not in listed
 
 
+@SOURCES
+def test_prune_keeps_the_rights_that_the_caller_has_through_a_group(site, source, tmp_path):
+    group, file = f"ci-{source}", tmp_path / "empty.yaml"
+    site.run(f"acls add --allow-principal Group:{group} --operation Alter --operation DescribeConfigs --cluster")
+    site.run(f"acls add --allow-principal Group:{group} --operation Create --topic '*'")
+    file.write_text(f"scope: {{userGroups: [{group}]}}\nacls: []\n")
+    plan = site.run_as(site.member(source, f"ops-{source}", group), f"apply {file} --prune --dry-run --exit-code")
+    assert plan.count("it applies to this command") == 3
+
+
 def test_the_console_changes_the_lists(site):
     browser = Browser(site.broker)
     assert browser.log_in(site.member("list", "operator", "platform").user).status == 303
@@ -244,6 +256,9 @@ def test_apply_prunes_only_the_lists_in_its_scope_and_an_export_has_no_drift(app
     assert lists(applied) == expected
     applied.run(f"apply {file} --prune --yes")
     assert lists(applied) == {("staff", "ann"), ("guests", "ann")}
+    for group in ("staff", "guests"):
+        applied.run(f"users leave ann {group}")
+    assert "userGroups: []" in applied.run("export"), "a drift check must notice a new member"
 
 
 def test_prune_keeps_the_members_of_a_denied_group_and_of_a_super_user_group(new_broker, tmp_path):
@@ -270,6 +285,10 @@ def test_a_mirror_copies_the_acls_and_verify_reports_the_missing_lists(applied, 
     until("the topic is copied", lambda: "orders" in standby.run("topics list"))
     assert "Group:guests" in standby.run("acls list") and lists(standby) == set()
     standby.run("users join ann staff")
+    until("the mirror names the rest", lambda: "CN=ben,O=shop in Group:staff" in standby.run("mirror describe dr"))
+    for command in ("mirror describe dr", "mirror failover dr --dry-run"):
+        output = standby.run(command)
+        assert "ann in Group:guests" in output and "ann in Group:staff" not in output
     report = standby.run("mirror verify dr --acls", status=1)
     assert "User:ann has" in report and "Group:guests DENY" in report and "only the source lists it in Group:staff" in report
     standby.run("users join ann guests")

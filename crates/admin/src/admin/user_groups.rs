@@ -32,12 +32,17 @@ pub fn lists_of(response: &DescribeAclsResponse) -> Result<Option<UserGroups>, A
 
 /// Needs Describe on the cluster. Fails with `UNSUPPORTED_VERSION` if the broker has no lists.
 pub async fn list(client: &AdminClient) -> Result<UserGroups, AdminError> {
+    let why = "The broker is Apache Kafka or an earlier ottla release, and has no groups of users";
+    list_if_any(client).await?.ok_or_else(|| KafkaError::new(ErrorCode::UnsupportedVersion, why).into())
+}
+
+/// `None` if the broker has no lists.
+pub async fn list_if_any(client: &AdminClient) -> Result<Option<UserGroups>, AdminError> {
     // No useful ACL has this principal, so the response has only the lists.
     let request = with_lists(acls::request_for_all().with_principal_filter(Some(text(GROUP_PREFIX))));
     let response = client.call(Target::Any, 2..=3, &request).await?;
     KafkaError::check(response.error_code, response.error_message.as_deref())?;
-    let why = "The broker is Apache Kafka or an earlier ottla release, and has no groups of users";
-    lists_of(&response)?.ok_or_else(|| KafkaError::new(ErrorCode::UnsupportedVersion, why).into())
+    lists_of(&response)
 }
 
 /// Needs Alter on the cluster. Returns how many of the changes were not in effect yet.

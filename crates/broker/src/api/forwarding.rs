@@ -49,6 +49,11 @@ pub(super) trait Forwardable: Request {
         Ok(())
     }
 
+    /// Rejects what a controller of an earlier release would accept and then not enforce.
+    fn check_before_forwarding(&self, _cx: &RequestContext) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     /// The response that fails the whole request with `error`.
     fn error_response(self, version: i16, error: &ApiError) -> Self::Response;
 }
@@ -58,7 +63,7 @@ pub(super) struct Route {
     key: i16,
     check_on_broker: fn(&RequestContext) -> Result<(), ApiError>,
     /// Consumes the request from the front of the buffer.
-    policy: fn(&mut Bytes, i16) -> Option<Policy>,
+    policy: fn(&RequestContext, &mut Bytes) -> Option<Result<Policy, ApiError>>,
     reject: fn(&RequestContext, Bytes, &ApiError) -> Option<Response>,
 }
 
@@ -84,7 +89,10 @@ const fn route_of<R: Forwardable>() -> Route {
     Route {
         key: R::KEY,
         check_on_broker: R::check_on_broker,
-        policy: |body, version| R::decode(body, version).ok().map(|request| Policy::of(&request)),
+        policy: |cx, body| {
+            let request = R::decode(body, cx.version).ok()?;
+            Some(request.check_before_forwarding(cx).map(|()| Policy::of(&request)))
+        },
         reject: |cx, mut body, error| {
             let request = R::decode(&mut body, cx.version).ok()?;
             Response::encode(cx, &request.error_response(cx.version, error))
@@ -175,7 +183,10 @@ async fn forward_whole(
     started: Instant,
 ) -> Option<Response> {
     let mut trailing = body.clone();
-    let policy = (route.policy)(&mut trailing, cx.version)?;
+    let policy = match (route.policy)(cx, &mut trailing)? {
+        Ok(policy) => policy,
+        Err(error) => return (route.reject)(cx, body, &error),
+    };
     // Trailing bytes are not counted in the request's cost, so they must not be copied.
     let message = &body[..body.len() - trailing.len()];
     match exchange(cx, message, policy, started).await {

@@ -5,7 +5,8 @@
 use super::brokers::FeatureRange;
 use super::features::METADATA_VERSION;
 use super::versions::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
-use super::{balance, deleted_topics, mirrors, racks, user_groups};
+use super::{MetadataImage, balance, deleted_topics, mirrors, racks, user_groups};
+use crate::types::NodeId;
 
 /// The feature that gates dynamic voters. Kept in the Raft log's control records, not in feature level records.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -83,4 +84,11 @@ pub fn beyond(features: &[FeatureRange], name: &str, level: i16) -> Option<Strin
     (level > known).then(|| {
         format!("{name} is at level {level}, but this release supports at most {known}: upgrade this node")
     })
+}
+
+/// The first registered controller or broker that does not support `feature`.
+pub fn first_node_without(image: &MetadataImage, feature: &str) -> Option<NodeId> {
+    let controllers = image.controllers().iter().map(|it| (it.id, &it.features));
+    let mut nodes = controllers.chain(image.brokers().iter().map(|it| (it.id, &it.features)));
+    nodes.find(|(_, features)| features.iter().all(|it| &*it.name != feature)).map(|(id, _)| id)
 }

@@ -84,6 +84,7 @@ struct Details<'a> {
     groups_age_ms: Option<Ms>,
     skipped_topics: Option<&'a BTreeMap<String, String>>,
     missing_users: Option<&'a Vec<String>>,
+    missing_memberships: Option<&'a Vec<String>>,
 }
 
 impl<'a> Mirror<'a> {
@@ -107,6 +108,7 @@ impl<'a> Mirror<'a> {
                 groups_age_ms: sync.and_then(|it| it.groups_age_ms),
                 skipped_topics: sync.map(|it| &it.skipped_topics),
                 missing_users: sync.map(|it| &it.missing_users),
+                missing_memberships: sync.map(|it| &it.missing_memberships),
             }),
         }
     }

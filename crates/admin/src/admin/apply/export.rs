@@ -15,6 +15,7 @@ use crate::admin::quotas::{self, DEFAULT_ENTITY, QuotaEntity};
 use crate::admin::throttles::is_throttle;
 use crate::admin::{AdminClient, AdminError, KafkaError, doubts, user_groups, users};
 use crate::security::acl::HostRange;
+use crate::security::principal::is_group;
 use crate::types::ErrorCode;
 
 /// The longest name of a topic.
@@ -68,9 +69,10 @@ impl Export {
         export.sections.insert("topics".to_owned(), topics.into());
         let users = users::list(client, &[]).await.and_then(|all| all.iter().map(user).collect());
         export.add("users", users)?;
+        let names_groups = listed.iter().flatten().any(|acl| is_group(&acl.principal));
         match user_groups::list(client).await {
             // Earlier releases reject a file with this section, and the omission of the ACLs has the same cause as its own.
-            Ok(groups) if groups.is_empty() => {}
+            Ok(groups) if groups.is_empty() && !names_groups => {}
             lists if has_code(&lists, ErrorCode::UnsupportedVersion) || listed.is_err() => {}
             lists => export.add(USER_GROUPS, lists.map(|all| all.iter().map(user_group).collect()))?,
         }

@@ -95,7 +95,7 @@ pub(super) fn plan_acls(
         };
         let why = if is_needed
             || (acl.permission == "ALLOW"
-                && matches!(caller, Caller::Principal(name, _) if acl.principal == name))
+                && matches!(caller, Caller::Principal(name, groups) if acl.principal == name || groups.contains(&acl.principal)))
         {
             "it applies to this command"
         } else if admits_node(acl) && !wanted.keys().any(replaces) {

@@ -129,6 +129,12 @@ impl MirrorView {
                 sync.missing_users.join(", ")
             ));
         }
+        if !sync.missing_memberships.is_empty() {
+            lines.push(format!(
+                "This cluster lacks these memberships of the source, so neither their grants nor their denials apply: {}",
+                sync.missing_memberships.join(", ")
+            ));
+        }
         lines
     }
 }

@@ -169,7 +169,7 @@ impl Api for RenewDelegationToken {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: Self::Request) -> Self::Response {
-        let outcome = change_expiry(cx, &request.hmac, request.renew_period_ms, tokens::renew).await;
+        let outcome = change_expiry(cx, &request.hmac, request.renew_period_ms, tokens::renew, false).await;
         RenewDelegationTokenResponse::default()
             .with_error_code(outcome.as_ref().err().map_or(0, |error| error.code.code()))
             .with_expiry_timestamp_ms(outcome.unwrap_or(NO_TIMESTAMP))
@@ -186,7 +186,8 @@ impl Api for ExpireDelegationToken {
     const ON: On = On::Both;
 
     async fn handle(cx: &RequestContext, request: Self::Request) -> Self::Response {
-        let outcome = change_expiry(cx, &request.hmac, request.expiry_time_period_ms, tokens::expire).await;
+        let period_ms = request.expiry_time_period_ms;
+        let outcome = change_expiry(cx, &request.hmac, period_ms, tokens::expire, period_ms < 0).await;
         ExpireDelegationTokenResponse::default()
             .with_error_code(outcome.as_ref().err().map_or(0, |error| error.code.code()))
             .with_expiry_timestamp_ms(outcome.unwrap_or(NO_TIMESTAMP))
@@ -201,6 +202,7 @@ async fn change_expiry(
     hmac: &[u8],
     period_ms: Ms,
     decide: ExpiryDecision,
+    is_removal: bool,
 ) -> Result<Ms, ApiError> {
     check_token_channel(cx)?;
     let key = token_key(cx)?;
@@ -210,7 +212,14 @@ async fn change_expiry(
     })
     .await?;
     let id = find_by_hmac(cx, key, hmac).await.ok_or(ErrorCode::DelegationTokenNotFound)?;
-    let caller = Arc::clone(cx.principal().text());
+    // Claimed groups outlast a change at the provider, so the user who may revoke a membership may also remove such a token.
+    let image = cx.broker.image();
+    let may_revoke = is_removal
+        && image.token_groups(&id).next().is_some()
+        && cx.is_allowed(Operation::Alter, Resource::Cluster);
+    let revoked = image.tokens().get(&id).filter(|_| may_revoke);
+    let caller = Arc::clone(revoked.map_or(cx.principal().text(), |token| &token.owner));
+    drop(image);
     let changed = Arc::clone(&id);
     submit(cx, move |facts| decide(facts, &id, &caller, period_ms))
         .await

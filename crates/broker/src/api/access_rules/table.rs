@@ -199,7 +199,10 @@ pub(super) const RULES: &[AccessRule] = &[
         &[check(CreateTokens, User, Whole).when("for another owner")],
     ),
     rule(api::RenewDelegationTokenRequest::KEY, &[]),
-    rule(api::ExpireDelegationTokenRequest::KEY, &[]),
+    rule(
+        api::ExpireDelegationTokenRequest::KEY,
+        &[check(Alter, Cluster, Next).when("to remove another principal's token that has claimed groups")],
+    ),
     rule(
         api::DescribeDelegationTokenRequest::KEY,
         &[

@@ -9,6 +9,7 @@ use crate::api::RequestContext;
 use crate::api::access::check_token_channel;
 use crate::api::errors::code_and_message;
 use crate::controller::command::ApiError;
+use crate::controller::decide::access::user_groups;
 use crate::schema::api::alter_client_quotas_response::{EntityData, EntryData};
 use crate::schema::api::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::schema::api::create_acls_response::AclCreationResult;
@@ -19,12 +20,18 @@ use crate::schema::api::{
     CreateDelegationTokenResponse, DeleteAclsRequest, DeleteAclsResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
+use crate::security::principal::is_group;
 use crate::types::CollectBTree;
 
 /// From this version on CreateDelegationToken returns the requester.
 const REQUESTER_FROM: i16 = 3;
 
 impl Forwardable for CreateAclsRequest {
+    fn check_before_forwarding(&self, cx: &RequestContext) -> Result<(), ApiError> {
+        let names_group = self.creations.iter().any(|it| is_group(&it.principal));
+        if names_group { user_groups::check_nodes(&cx.broker.image()) } else { Ok(()) }
+    }
+
     fn error_response(self, _version: i16, error: &ApiError) -> CreateAclsResponse {
         let (code, message) = code_and_message(Some(error));
         let result = AclCreationResult::default().with_error_code(code).with_error_message(message);

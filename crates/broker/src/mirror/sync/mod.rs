@@ -68,6 +68,8 @@ struct Findings {
     written_after_promotion: BTreeMap<String, i64>,
     above_high_watermark: BTreeMap<String, i64>,
     missing_users: BTreeSet<String>,
+    /// Each is a user and a group, without their prefixes.
+    missing_memberships: Vec<(String, String)>,
     schemas: SchemaComparison,
 }
 
@@ -117,6 +119,9 @@ impl MirrorCoordinator {
     pub(super) fn status(&self) -> SyncStatus {
         let (image, mut findings) = (self.context.image(), self.findings.lock());
         findings.missing_users.retain(|user| !has_user(&image, user));
+        findings.missing_memberships.retain(|(user, group)| !is_member(&image, user, group));
+        let membership =
+            |(user, group): &(String, String)| source::printable(&format!("{user} in Group:{group}"));
         let is_copy = |name: &str| {
             image.mirrored_topic(image.topics().id_of(name)).is_some_and(|it| it.state.is_copy())
         };
@@ -133,6 +138,7 @@ impl MirrorCoordinator {
             above_high_watermark: findings.above_high_watermark.clone(),
             promotion_blockers: findings.promotion_blockers.clone(),
             missing_users: findings.missing_users.iter().cloned().collect(),
+            missing_memberships: findings.missing_memberships.iter().map(membership).collect(),
             schemas: findings.schemas.clone(),
             ..SyncStatus::default()
         };
@@ -204,6 +210,11 @@ impl MirrorCoordinator {
 
 fn has_user(image: &MetadataImage, user: &str) -> bool {
     [SHA_256, SHA_512].into_iter().any(|mechanism| image.scram().get(user, mechanism).is_some())
+}
+
+fn is_member(image: &MetadataImage, user: &str, group: &str) -> bool {
+    use crate::metadata::user_groups::{GROUP_PREFIX, user_resource};
+    image.configs().props(&user_resource(user)).contains_key(&format!("{GROUP_PREFIX}{group}"))
 }
 
 /// Fails with the first reason and the number of the others.

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
 use super::source_reads::{Ends, Listing, ask, list_originals};
-use super::{LISTED_MAX, MirrorCoordinator, has_user};
-use crate::admin::{AdminClient, users};
+use super::{LISTED_MAX, MirrorCoordinator, has_user, is_member};
+use crate::admin::{AdminClient, user_groups, users};
 use crate::mirror::source::{SourceError, printable};
 use crate::mirror::stale_broker;
 use crate::schema::mirror::{BrokerChange, Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
@@ -94,8 +94,11 @@ impl MirrorCoordinator {
                 acls = synced.map(drop);
                 topics = stored.and(added).and(self.update_copies(client, listing, &copies).await);
                 if is_following && history.users_failed_at.is_none_or(|at| at.elapsed() >= USERS_RETRY) {
-                    history.users_failed_at =
-                        self.find_missing_users(client).await.err().map(|_| Instant::now());
+                    history.users_failed_at = self
+                        .find_missing_users(client, mirror.options.copy_acls)
+                        .await
+                        .err()
+                        .map(|_| Instant::now());
                 }
                 self.watch_promoted_topics(client, listing, &promoted).await;
                 self.watch_high_watermarks(client, listing, &copies, &mut history.high_watermarks).await;
@@ -147,7 +150,15 @@ impl MirrorCoordinator {
         self.context.alter(&self.mirror, change).await.map(drop)
     }
 
-    async fn find_missing_users(&self, client: &AdminClient) -> Result<(), SourceError> {
+    async fn find_missing_users(&self, client: &AdminClient, copies_acls: bool) -> Result<(), SourceError> {
+        if copies_acls {
+            let lists = ask(Box::pin(user_groups::list_if_any(client))).await?.unwrap_or_default();
+            let image = self.context.image();
+            let missing =
+                user_groups::memberships(&lists).filter(|(user, group)| !is_member(&image, user, group));
+            self.findings.lock().missing_memberships =
+                missing.take(LISTED_MAX).map(|(user, group)| (user.clone(), group.clone())).collect();
+        }
         let users = ask(Box::pin(users::list(client, &[]))).await?;
         let image = self.context.image();
         let missing = users.iter().filter(|it| !it.credentials.is_empty() && !has_user(&image, &it.name));

@@ -9,7 +9,7 @@ use super::{Facts, features};
 use crate::config::topic_policy::{self, PREFIX, TopicPolicy, TopicShape};
 use crate::config::{Layers, Props, broker};
 use crate::controller::command::ApiError;
-use crate::metadata::supported::TOPIC_POLICY;
+use crate::metadata::supported::{TOPIC_POLICY, first_node_without};
 use crate::metadata::{ConfigResource, MetadataImage, Partition, ResourceType};
 use crate::schema::balance::Objective;
 use crate::schema::metadata::MetadataRecord;
@@ -162,10 +162,8 @@ fn needs_upgrade(key: &str, node: &str) -> ApiError {
 /// For a broker that forwards a change: a controller of an earlier release would store the policy as unknown settings, and ignore it.
 pub fn check_nodes(image: &MetadataImage, current: &Props, values: &Props) -> Result<(), ApiError> {
     let Some(key) = changed_key(current, values) else { return Ok(()) };
-    let controllers = image.controllers().iter().map(|it| (it.id, &it.features));
-    let mut nodes = controllers.chain(image.brokers().iter().map(|it| (it.id, &it.features)));
-    match nodes.find(|(_, features)| features.iter().all(|it| &*it.name != TOPIC_POLICY)) {
-        Some((id, _)) => Err(needs_upgrade(key, &format!("node {id} runs an earlier release"))),
+    match first_node_without(image, TOPIC_POLICY) {
+        Some(id) => Err(needs_upgrade(key, &format!("node {id} runs an earlier release"))),
         None => Ok(()),
     }
 }

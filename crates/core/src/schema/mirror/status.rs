@@ -106,6 +106,9 @@ pub struct SyncStatus {
     pub promotion_blockers: BTreeMap<String, SyncError>,
     /// SCRAM users of the source that this cluster lacks.
     pub missing_users: Vec<String>,
+    /// The source's memberships in groups of users that this cluster lacks, as `USER in Group:NAME`, if the mirror copies ACLs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_memberships: Vec<String>,
     pub groups: Vec<GroupStatus>,
     /// The topics that are read at the source by a group that the user may not describe.
     #[serde(default)]

@@ -6,6 +6,7 @@ use super::{AccessDecision, AccessFacts, check_item_count, excerpt, invalid_requ
 use crate::controller::command::ApiError;
 use crate::controller::decide::{Facts, features};
 use crate::metadata::MetadataImage;
+use crate::metadata::supported::first_node_without;
 use crate::metadata::user_groups::{FEATURE, RESOURCE_TYPE, membership_record, user_resource};
 use crate::schema::messages::user_groups::MembershipChange;
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
@@ -24,12 +25,21 @@ pub(in crate::controller) fn unsupported(facts: &Facts<'_>) -> Option<ApiError> 
     if facts.image.uses_user_groups() {
         return None;
     }
-    let why = features::not_supported(facts, FEATURE, 1)?;
+    Some(needs_upgrade(&features::not_supported(facts, FEATURE, 1)?))
+}
+
+/// For a broker that forwards an ACL for a group: a controller of an earlier release would store it, and ignore it.
+pub fn check_nodes(image: &MetadataImage) -> Result<(), ApiError> {
+    let older = first_node_without(image, FEATURE).filter(|_| !image.uses_user_groups());
+    older.map_or(Ok(()), |id| Err(needs_upgrade(&format!("node {id} runs an earlier release"))))
+}
+
+fn needs_upgrade(why: &str) -> ApiError {
     let message = format!(
         "Groups of users need every node to be upgraded, because an earlier release would ignore a DENY for a group ({}).",
         why.trim_end_matches('.')
     );
-    Some(ApiError::new(ErrorCode::UnsupportedVersion, message))
+    ApiError::new(ErrorCode::UnsupportedVersion, message)
 }
 
 /// Returns how many of the changes were not in effect yet. The last change of a membership counts.

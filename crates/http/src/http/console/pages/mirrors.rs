@@ -121,6 +121,10 @@ pub(super) async fn topics(cx: &Context) -> Outcome<Reply> {
             let title = "This cluster lacks SCRAM users of the source";
             page.add(&Notice::new(Tone::Warning, title, "").item(&sync.missing_users.join(", ")));
         }
+        if !sync.missing_memberships.is_empty() {
+            let title = "This cluster lacks memberships of the source, so neither their grants nor their denials apply";
+            page.add(&Notice::new(Tone::Warning, title, "").item(&sync.missing_memberships.join(", ")));
+        }
     }
     let search = Form::search(cx, "Topic name").hidden("mirror", cx.text("mirror"));
     let card = Card::new("Topics").note(LAG_NOTE).with(&search).with(&table.sortable(cx));
