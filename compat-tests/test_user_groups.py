@@ -200,6 +200,14 @@ def test_a_delegation_token_has_the_claimed_groups_of_its_owner(site):
     listed = site.run_as(Login(site.address, MECHANISM, token, password, is_delegation_token=True), "topics list")
     assert "pay.open" in listed and "pay.secret" not in listed
 
+    def expire(period_ms, *groups):
+        hmac = base64.b64decode(password)
+        with site.connect(site.token("frank", *groups)) as connection:
+            return struct.unpack_from(">h", call(connection, EXPIRE_TOKEN, 1, struct.pack(">i", len(hmac)) + hmac + struct.pack(">q", period_ms)))[0]
+
+    assert [expire(-1), expire(60_000, "platform"), expire(-1, "platform")] == [OWNER_MISMATCH, OWNER_MISMATCH, 0]
+    assert expire(-1, "platform") == TOKEN_NOT_FOUND
+
 
 @SOURCES
 def test_prune_keeps_the_rights_that_the_caller_has_through_a_group(site, source, tmp_path):
