@@ -9,7 +9,7 @@ use super::{Facts, features};
 use crate::config::topic_policy::{self, PREFIX, TopicPolicy, TopicShape};
 use crate::config::{Layers, Props, broker};
 use crate::controller::command::ApiError;
-use crate::metadata::supported::TOPIC_POLICY;
+use crate::metadata::supported::{TOPIC_POLICY, first_node_without};
 use crate::metadata::{ConfigResource, MetadataImage, Partition, ResourceType};
 use crate::schema::balance::Objective;
 use crate::schema::metadata::MetadataRecord;
@@ -48,8 +48,7 @@ impl<'a> PolicyCheck<'a> {
         if self.policy.is_empty() {
             return Ok(());
         }
-        let added =
-            after.partitions.unwrap_or(0).saturating_sub(before.and_then(|it| it.partitions).unwrap_or(0));
+        let added = after.added_partitions(before);
         let existing = if added > 0 && self.policy.limits_cluster_partitions() {
             *self.existing_partitions.get_or_init(|| {
                 let counted = self.image.topics().iter().filter(|it| !topic_policy::is_internal(&it.name));
@@ -163,10 +162,8 @@ fn needs_upgrade(key: &str, node: &str) -> ApiError {
 /// For a broker that forwards a change: a controller of an earlier release would store the policy as unknown settings, and ignore it.
 pub fn check_nodes(image: &MetadataImage, current: &Props, values: &Props) -> Result<(), ApiError> {
     let Some(key) = changed_key(current, values) else { return Ok(()) };
-    let controllers = image.controllers().iter().map(|it| (it.id, &it.features));
-    let mut nodes = controllers.chain(image.brokers().iter().map(|it| (it.id, &it.features)));
-    match nodes.find(|(_, features)| features.iter().all(|it| &*it.name != TOPIC_POLICY)) {
-        Some((id, _)) => Err(needs_upgrade(key, &format!("node {id} runs an earlier release"))),
+    match first_node_without(image, TOPIC_POLICY) {
+        Some(id) => Err(needs_upgrade(key, &format!("node {id} runs an earlier release"))),
         None => Ok(()),
     }
 }
