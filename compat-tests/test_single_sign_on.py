@@ -164,7 +164,9 @@ def test_a_replayed_code_is_rejected(provider, node):
     response = provider.visit(begin(browser), "alice")
     thief.cookies = dict(browser.cookies)
     onward(come_back(browser, response))
-    assert come_back(thief, response).status == 403 and identity(thief) is None
+    replayed = come_back(thief, response)
+    assert replayed.status == 403 and identity(thief) is None
+    assert "works only once" in replayed.text and "session has ended" not in replayed.text, "the Back button leads to the same page"
     # The node did not pass the code on, which would have revoked the user's tokens.
     assert provider.events() == ["authorization_code ok"] and identity(browser) == ["User:alice", "Group:payments"]
 
@@ -484,6 +486,21 @@ def test_a_consumer_outlives_its_tokens(provider, node, tmp_path):
             until("the token is refreshed twice", lambda: consumer.poll() is not None or provider.events().count("refresh_token ok") >= 2)
             admin.run("produce", "events", stdin="late\n")
             assert consumer.communicate(timeout=60)[0] == "late\n"
+        finally:
+            consumer.kill()
+
+
+def test_a_running_command_names_the_provider_that_hangs(provider, node, tmp_path):
+    Cli("-b", node.bootstrap).run("topics", "create", "quiet")
+    provider.set_user("carol")
+    provider.set_token_seconds(4)
+    provider.log_in_cli("carol", tmp_path, "-b", node.users, *PLAINTEXT)
+    command = Cli().command("consume", "quiet")
+    with subprocess.Popen(command, env={"XDG_CONFIG_HOME": str(tmp_path)}, stderr=subprocess.PIPE, text=True) as consumer:
+        try:
+            until("the token is refreshed twice", lambda: provider.events().count("refresh_token ok") >= 2)
+            provider.set_outage("hang")
+            assert "Cannot refresh the expired token" in consumer.communicate(timeout=120)[1]
         finally:
             consumer.kill()
 

@@ -127,6 +127,24 @@ impl RackRules {
         self.rule_for(self.min_racks(topic), &partition.replicas, &partition.adding)
     }
 
+    /// Rejects a reassignment after which a partition that accepts writes would accept none.
+    pub fn check_target(
+        &self,
+        topic: &TopicName,
+        partition: &Partition,
+        target: &[NodeId],
+    ) -> Result<(), String> {
+        let min_racks = self.min_racks(topic);
+        let Some(rule) = self.rule_for(min_racks, target, &[]) else { return Ok(()) };
+        let before = self.rule(topic, partition).map_or(rule.min(), |it| it.span(&partition.replicas));
+        if rule.span(target) >= rule.min().min(before) || rule.is_waived(target) {
+            return Ok(());
+        }
+        Err(format!(
+            "The replicas {target:?} are in fewer racks than {MIN_RACKS} ({min_racks}) of topic {topic}."
+        ))
+    }
+
     /// The setting is capped at the replication factor, as `min.insync.replicas` is.
     pub fn rule_for(&self, min_racks: usize, replicas: &[NodeId], adding: &[NodeId]) -> Option<RackRule> {
         let min = min_racks.min(replicas.len().saturating_sub(adding.len()));

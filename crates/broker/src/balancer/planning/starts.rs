@@ -8,6 +8,7 @@ use super::loads::percent;
 use super::model::{Model, Proposal, origin};
 use super::running::{NewCopy, RunningMove};
 use crate::balance_plan::{DiskUse, SMALL_REPLICA_BYTES};
+use crate::metadata::racks::RackRules;
 use crate::schema::balance::{MoveReason, StartedMove};
 use crate::types::{NodeId, uuid_to_base64};
 
@@ -31,6 +32,7 @@ pub(super) enum Admission {
 
 pub(super) struct Starts<'a> {
     model: &'a Model<'a>,
+    racks: RackRules,
     sending: BTreeMap<NodeId, u32>,
     receiving: BTreeMap<NodeId, u32>,
     /// The bytes that moves have yet to write, by broker and log directory.
@@ -48,6 +50,7 @@ impl<'a> Starts<'a> {
     pub(super) fn new(model: &'a Model<'a>, running: &[RunningMove]) -> Starts<'a> {
         let mut starts = Starts {
             model,
+            racks: RackRules::of(model.facts.image),
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
             promised: BTreeMap::new(),
@@ -92,6 +95,15 @@ impl<'a> Starts<'a> {
             let name = model.name(proposal.index);
             return Admission::Blocked(format!(
                 "{name} cannot move while its replica on broker {id} is not in the ISR"
+            ));
+        }
+        // The controller would reject this move in every round.
+        let topic = model.facts.image.topics().get_by_id(key.0);
+        if let Some(why) = topic.and_then(|it| self.racks.check_target(&it.name, state, &proposal.to).err()) {
+            return Admission::Blocked(format!(
+                "{} cannot move. {}",
+                model.name(proposal.index),
+                why.trim_end_matches('.')
             ));
         }
         let (destinations, source) =

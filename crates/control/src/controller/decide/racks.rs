@@ -11,7 +11,7 @@ use crate::config::{Props, leader_rack};
 use crate::controller::command::ApiError;
 use crate::metadata::deleted_topics::config_record;
 use crate::metadata::racks::{FEATURE, MIN_RACKS, RackName, RackRules, outage_record};
-use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER, ResourceType, Topic};
+use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER, ResourceType};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
 
@@ -41,26 +41,6 @@ pub(super) fn check_setting(
         return Ok(());
     };
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("Cannot set {MIN_RACKS} to {value}: {why}.")))
-}
-
-/// Rejects a reassignment after which a partition that accepts writes would accept none.
-pub(super) fn check_target(
-    rules: &RackRules,
-    topic: &Topic,
-    (replicas, adding): (&[NodeId], &[NodeId]),
-    target: &[NodeId],
-) -> Result<(), ApiError> {
-    let min_racks = rules.min_racks(&topic.name);
-    let Some(rule) = rules.rule_for(min_racks, target, &[]) else { return Ok(()) };
-    let before = rules.rule_for(min_racks, replicas, adding).map_or(rule.min(), |it| it.span(replicas));
-    if rule.span(target) >= rule.min().min(before) || rule.is_waived(target) {
-        return Ok(());
-    }
-    let why = format!(
-        "The replicas {target:?} are in fewer racks than {MIN_RACKS} ({min_racks}) of topic {}.",
-        topic.name
-    );
-    Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, why))
 }
 
 /// Makes the value of a node's file the cluster's, so that every leader and controller applies the same one.

@@ -69,7 +69,8 @@ pub(super) fn alter_one(
         None => cancel(electorate, topic, index, partition),
         Some(target) => {
             check_manual(facts, target, &partition.replicas, None)?;
-            super::racks::check_target(electorate.racks(), topic, (&partition.replicas, &partition.adding), target)?;
+            let spans_racks = electorate.racks().check_target(&topic.name, partition, target);
+            spans_racks.map_err(|why| ApiError::new(ErrorCode::InvalidReplicaAssignment, why))?;
             if !may_change_factor {
                 check_factor(partition, target)?;
             }

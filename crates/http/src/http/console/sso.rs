@@ -158,11 +158,17 @@ impl Visit<'_> {
         };
         let attempt = console.cookies.sso.tokens(&self.head.headers).find_map(find);
         let attempt = attempt.filter(|_| self.offers_sso(&methods));
+        let is_known = attempt.is_some();
         let Some((target, attempt)) = attempt.and_then(|it| Some((sso.attempts.use_once(&it)?, it))) else {
             console
                 .authenticator
                 .report_sso_failure(self.client.peer, "the state is unknown, expired or used")
                 .await;
+            // The Back button leads here, without the cookie of a session that may well be valid.
+            if is_known {
+                let detail = "The provider's response works only once. If you have logged in with it, your session continues.";
+                return Err(Rejection::new(StatusCode::FORBIDDEN, "This login has been used", detail));
+            }
             return self.login_page(
                 &methods,
                 &FormFields::default(),

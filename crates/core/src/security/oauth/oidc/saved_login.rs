@@ -33,6 +33,8 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// How long a command with a valid token waits to reach the provider. It cannot cancel the refresh itself, which may spend the refresh token.
 const DISCOVERY_WAIT_IF_VALID: Duration = Duration::from_secs(2);
+/// How long a SASL exchange waits for a refresh. The timeouts of the connection are longer, and their errors would blame the broker.
+const EXCHANGE_WAIT_MAX: Duration = Duration::from_secs(7);
 const LOG_IN: &str = "Run `ottla login` with this profile";
 
 /// The login of one profile.
@@ -246,6 +248,16 @@ impl ClientMechanism for SavedLogin {
         &'a self,
         _: &'a str,
     ) -> BoxFuture<'a, Result<(Box<dyn ClientExchange>, Bytes), AuthenticationError>> {
-        Box::pin(async move { Ok(begin_exchange(&self.token().await.map_err(failure)?, &BTreeMap::new())) })
+        Box::pin(async move {
+            let token = match timeout(EXCHANGE_WAIT_MAX, self.token()).await {
+                Ok(token) => token,
+                Err(_) => self.read().await.and_then(|stored| {
+                    let late =
+                        format!("Cannot refresh the expired token: {} does not respond", stored.issuer);
+                    (self.env.clock.now() < stored.expires_at).then_some(stored.access_token).ok_or(late)
+                }),
+            };
+            Ok(begin_exchange(&token.map_err(failure)?, &BTreeMap::new()))
+        })
     }
 }
