@@ -2,6 +2,7 @@
 import base64
 import json
 import struct
+import subprocess
 
 import pytest
 from confluent_kafka import Producer
@@ -215,8 +216,9 @@ def test_prune_keeps_the_rights_that_the_caller_has_through_a_group(site, source
     site.run(f"acls add --allow-principal Group:{group} --operation Alter --operation DescribeConfigs --cluster")
     site.run(f"acls add --allow-principal Group:{group} --operation Create --topic '*'")
     file.write_text(f"scope: {{userGroups: [{group}]}}\nacls: []\n")
-    plan = site.run_as(site.member(source, f"ops-{source}", group), f"apply {file} --prune --dry-run --exit-code")
-    assert plan.count("it applies to this command") == 3
+    plan = site.run_as(site.member(source, f"ops-{source}", group), f"apply {file} --prune --dry-run --principal User:ops-{source}")
+    assert plan == "Nothing to change\n"
+    assert site.run(f"apply {file} --prune --dry-run").count(f"Group:{group} from") == 3, "another user's prune deletes them"
 
 
 def test_the_console_changes_the_lists(site):
@@ -295,7 +297,7 @@ def test_a_mirror_copies_the_acls_and_verify_reports_the_missing_lists(applied, 
     standby.run("users join ann staff")
     until("the mirror names the rest", lambda: "CN=ben,O=shop in Group:staff" in standby.run("mirror describe dr"))
     for command in ("mirror describe dr", "mirror failover dr --dry-run"):
-        output = standby.run(command)
+        output = subprocess.run(standby.command(command), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=True).stdout
         assert "ann in Group:guests" in output and "ann in Group:staff" not in output
     report = standby.run("mirror verify dr --acls", status=1)
     assert "User:ann has" in report and "Group:guests DENY" in report and "only the source lists it in Group:staff" in report
