@@ -301,6 +301,10 @@ def test_a_mirror_copies_the_acls_and_verify_reports_the_missing_lists(applied, 
         assert "ann in Group:guests" in output and "ann in Group:staff" not in output
     report = standby.run("mirror verify dr --acls", status=1)
     assert "User:ann has" in report and "Group:guests DENY" in report and "only the source lists it in Group:staff" in report
+    assert "only the source lists it in Group:guests" in report
     standby.run("users join ann guests")
     standby.run("users join CN=ben,O=shop staff")
     standby.run("mirror verify dr --acls")
+    applied.run("users leave ann staff")
+    standby.run("users join ann local")
+    until("the mirror names the revoked membership", lambda: standby.describe("dr")["extra_memberships"] == ["ann in Group:staff"])

@@ -197,11 +197,6 @@ fn warnings(sync: &SyncStatus) -> Vec<String> {
             sync.missing_users.join(", ")
         ));
     }
-    if !sync.missing_memberships.is_empty() {
-        lines.push(format!(
-            "Add these memberships of the source with `ottla users join`, or neither their grants nor their denials apply: {}",
-            sync.missing_memberships.join(", ")
-        ));
-    }
+    lines.extend(sync.membership_notes());
     lines
 }

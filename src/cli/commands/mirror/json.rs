@@ -85,6 +85,7 @@ struct Details<'a> {
     skipped_topics: Option<&'a BTreeMap<String, String>>,
     missing_users: Option<&'a Vec<String>>,
     missing_memberships: Option<&'a Vec<String>>,
+    extra_memberships: Option<&'a Vec<String>>,
 }
 
 impl<'a> Mirror<'a> {
@@ -109,6 +110,7 @@ impl<'a> Mirror<'a> {
                 skipped_topics: sync.map(|it| &it.skipped_topics),
                 missing_users: sync.map(|it| &it.missing_users),
                 missing_memberships: sync.map(|it| &it.missing_memberships),
+                extra_memberships: sync.map(|it| &it.extra_memberships),
             }),
         }
     }

@@ -129,11 +129,9 @@ impl MirrorView {
                 sync.missing_users.join(", ")
             ));
         }
-        if !sync.missing_memberships.is_empty() {
-            lines.push(format!(
-                "This cluster lacks these memberships of the source, so neither their grants nor their denials apply: {}",
-                sync.missing_memberships.join(", ")
-            ));
+        lines.extend(sync.membership_notes());
+        if sync.topics_age_ms.is_none() && self.mirror.options.copy_acls {
+            lines.push("Users and their memberships could not be compared with the source's".to_owned());
         }
         lines
     }

@@ -70,6 +70,7 @@ struct Findings {
     missing_users: BTreeSet<String>,
     /// Each is a user and a group, without their prefixes.
     missing_memberships: Vec<(String, String)>,
+    extra_memberships: Vec<(String, String)>,
     schemas: SchemaComparison,
 }
 
@@ -120,6 +121,7 @@ impl MirrorCoordinator {
         let (image, mut findings) = (self.context.image(), self.findings.lock());
         findings.missing_users.retain(|user| !has_user(&image, user));
         findings.missing_memberships.retain(|(user, group)| !is_member(&image, user, group));
+        findings.extra_memberships.retain(|(user, group)| is_member(&image, user, group));
         let membership =
             |(user, group): &(String, String)| source::printable(&format!("{user} in Group:{group}"));
         let is_copy = |name: &str| {
@@ -139,6 +141,7 @@ impl MirrorCoordinator {
             promotion_blockers: findings.promotion_blockers.clone(),
             missing_users: findings.missing_users.iter().cloned().collect(),
             missing_memberships: findings.missing_memberships.iter().map(membership).collect(),
+            extra_memberships: findings.extra_memberships.iter().map(membership).collect(),
             schemas: findings.schemas.clone(),
             ..SyncStatus::default()
         };

@@ -8,11 +8,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::source_loss::{self, Suspicions};
 use super::source_reads::{Ends, Listing, ask, list_originals};
-use super::{LISTED_MAX, MirrorCoordinator, has_user, is_member};
+use super::{LISTED_MAX, MirrorCoordinator, has_user};
 use crate::admin::{AdminClient, user_groups, users};
 use crate::mirror::source::{SourceError, printable};
 use crate::mirror::stale_broker;
 use crate::schema::mirror::{BrokerChange, Mirror, MirrorOptions, SourceAccess, SourceAcl, TopicState};
+use crate::security::principal::GROUP_PREFIX;
 use crate::types::CollectBTree;
 
 const INTERVAL_KEY: &str = "mirror.metadata.refresh.interval.ms";
@@ -150,14 +151,27 @@ impl MirrorCoordinator {
         self.context.alter(&self.mirror, change).await.map(drop)
     }
 
+    async fn compare_memberships(&self, client: &AdminClient) -> Result<(), SourceError> {
+        let Some(source) = ask(Box::pin(user_groups::list_if_any(client))).await? else { return Ok(()) };
+        let image = self.context.image();
+        let (acls, local) = (image.mirrored_acls(&self.mirror), image.user_groups());
+        let named: BTreeSet<&str> =
+            acls.iter().filter_map(|it| it.principal.strip_prefix(GROUP_PREFIX)).collect_btree();
+        let missing =
+            user_groups::memberships(&source).filter(|it| !user_groups::is_listed(&local, it.0, it.1));
+        let extra = user_groups::memberships(&local)
+            .filter(|it| named.contains(it.1.as_str()) && !user_groups::is_listed(&source, it.0, it.1));
+        let owned = |(user, group): (&String, &String)| (user.clone(), group.clone());
+        let (missing, extra) =
+            (missing.take(LISTED_MAX).map(owned).collect(), extra.take(LISTED_MAX).map(owned).collect());
+        let mut findings = self.findings.lock();
+        (findings.missing_memberships, findings.extra_memberships) = (missing, extra);
+        Ok(())
+    }
+
     async fn find_missing_users(&self, client: &AdminClient, copies_acls: bool) -> Result<(), SourceError> {
         if copies_acls {
-            let lists = ask(Box::pin(user_groups::list_if_any(client))).await?.unwrap_or_default();
-            let image = self.context.image();
-            let missing =
-                user_groups::memberships(&lists).filter(|(user, group)| !is_member(&image, user, group));
-            self.findings.lock().missing_memberships =
-                missing.take(LISTED_MAX).map(|(user, group)| (user.clone(), group.clone())).collect();
+            self.compare_memberships(client).await?;
         }
         let users = ask(Box::pin(users::list(client, &[]))).await?;
         let image = self.context.image();

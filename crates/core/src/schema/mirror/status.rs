@@ -109,6 +109,9 @@ pub struct SyncStatus {
     /// The source's memberships in groups of users that this cluster lacks, as `USER in Group:NAME`, if the mirror copies ACLs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_memberships: Vec<String>,
+    /// The memberships that only this cluster has, in the groups that the copied ACLs name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_memberships: Vec<String>,
     pub groups: Vec<GroupStatus>,
     /// The topics that are read at the source by a group that the user may not describe.
     #[serde(default)]
@@ -127,6 +130,26 @@ pub struct SyncStatus {
     pub groups_not_copied_back: BTreeMap<String, SkippedGroup>,
     #[serde(default)]
     pub schemas: SchemaComparison,
+}
+
+impl SyncStatus {
+    /// What an operator must do because a mirror does not copy the lists of users in groups.
+    pub fn membership_notes(&self) -> impl Iterator<Item = String> {
+        let notes = [
+            (
+                "Add these memberships of the source with `ottla users join`, or neither their grants nor their denials apply",
+                &self.missing_memberships,
+            ),
+            (
+                "The source lacks these memberships. If they were revoked there, remove them with `ottla users leave`",
+                &self.extra_memberships,
+            ),
+        ];
+        notes
+            .into_iter()
+            .filter(|it| !it.1.is_empty())
+            .map(|(note, all)| format!("{note}: {}", all.join(", ")))
+    }
 }
 
 /// How the source's schema registry relates to this cluster's, if neither is a copy of the other.

@@ -243,13 +243,9 @@ fn compare(
                             && (it.operation == "ALL" || only.contains(&it.operation))
                     };
                     let cause = cause(both, kind, name, &is_relevant).unwrap_or_default();
-                    format!("here, but not at the source{cause}")
+                    format!("here, but not at the source{cause}{}", list_hint(both, kind, name, principal))
                 } else {
-                    let [source, local] = both;
-                    let mut groups = source.covering(kind, name).into_iter().map(|it| &it.principal);
-                    let group = groups.find(|it| source.lists(it, principal) && !local.lists(it, principal));
-                    let hint = group.map(|it| format!(" (only the source lists it in {it})"));
-                    format!("at the source, but not here{}", hint.unwrap_or_default())
+                    format!("at the source, but not here{}", list_hint(both, kind, name, principal))
                 };
                 let kind = kind.to_ascii_lowercase().replace('_', " ");
                 lines.push((
@@ -260,6 +256,14 @@ fn compare(
         }
     }
     lines
+}
+
+/// Names a group with an ACL on the resource in which only one cluster lists `principal`.
+fn list_hint([source, local]: [&AclIndex; 2], kind: &str, name: &str, principal: &str) -> String {
+    let mut groups = source.covering(kind, name).into_iter().map(|it| &it.principal);
+    let group = groups.find(|it| source.lists(it, principal) != local.lists(it, principal));
+    let lister = |group| if source.lists(group, principal) { "the source" } else { "this cluster" };
+    group.map(|it| format!(" (only {} lists it in {it})", lister(it))).unwrap_or_default()
 }
 
 /// Names an ACL that makes the local access wider: a denial at the source, or else a local grant.

@@ -121,9 +121,8 @@ pub(super) async fn topics(cx: &Context) -> Outcome<Reply> {
             let title = "This cluster lacks SCRAM users of the source";
             page.add(&Notice::new(Tone::Warning, title, "").item(&sync.missing_users.join(", ")));
         }
-        if !sync.missing_memberships.is_empty() {
-            let title = "This cluster lacks memberships of the source, so neither their grants nor their denials apply";
-            page.add(&Notice::new(Tone::Warning, title, "").item(&sync.missing_memberships.join(", ")));
+        for note in sync.membership_notes() {
+            page.add(&Notice::new(Tone::Warning, "The groups of users differ from the source's", &note));
         }
     }
     let search = Form::search(cx, "Topic name").hidden("mirror", cx.text("mirror"));
