@@ -319,7 +319,7 @@ FORMS = {
 PAGES = """/broker /counters /topics /topics/deleted /topics/reassignments /topic /topic/groups /topic/producers /topic/explain /topic/settings /topic/record
     /topic/record/download /groups /group /group/members /group/rebalances /group/explain /transactions /mirrors /mirror /mirror/groups /clients /acls /users
     /quotas /explain/partition /explain/access /schemas /schema /schema/compare /assets/console.css /assets/console.js /assets/icon.svg /login
-    /runbook /users/groups""".split()
+    /runbook /users/groups /topic/dead-letters""".split()
 MONITORING = ["/", "/metrics", "/health/live", "/health/ready", "/health/in-sync", "/health/cluster", "/health/safe-to-stop"]
 
 

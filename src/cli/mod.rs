@@ -132,6 +132,9 @@ enum Command {
     Produce(commands::produce::ProduceArgs),
     /// Print the records of topics
     Consume(commands::consume::ConsumeArgs),
+    /// List and replay the dead letters of share groups, Streams, Connect and Spring Kafka
+    #[command(alias = "dead-letter")]
+    DeadLetters(commands::dead_letters::DeadLettersArgs),
     /// Describe, check and balance the cluster
     Cluster(commands::cluster::ClusterArgs),
     /// Find out why a group, a partition, a topic or an access decision is as it is
@@ -253,6 +256,9 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         })),
         Command::Mirror(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             Box::pin(commands::mirror::run(cx, &args)).await
+        })),
+        Command::DeadLetters(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
+            Box::pin(commands::dead_letters::run(cx, &args)).await
         })),
         Command::Txn(args) => Ok(commands::run(&env, &environment, &args.common, async |cx| {
             commands::txn::run(cx, &args).await

@@ -31,6 +31,61 @@ pub(crate) struct Logout<'a> {
     pub(crate) revoked: bool,
 }
 
+/// A group of `dead-letters list`. The three states are null if the state topic cannot be read.
+#[derive(Serialize)]
+pub(crate) struct DeadLetterGroup<'a> {
+    pub(crate) kind: &'a str,
+    pub(crate) origin: &'a str,
+    pub(crate) group: Option<&'a str>,
+    pub(crate) exception: Option<&'a str>,
+    pub(crate) message: Option<&'a str>,
+    pub(crate) letters: u64,
+    pub(crate) pending: Option<u64>,
+    pub(crate) replayed: Option<u64>,
+    pub(crate) stopped: Option<u64>,
+    pub(crate) oldest_ms: Ms,
+    pub(crate) newest_ms: Ms,
+    pub(crate) first_partition: i32,
+    pub(crate) first_offset: i64,
+}
+
+/// `dead-letters list`.
+#[derive(Serialize)]
+pub(crate) struct DeadLetters<'a> {
+    pub(crate) dead_letters: Vec<DeadLetterGroup<'a>>,
+    pub(crate) ungrouped: u64,
+    pub(crate) unrecognized: u64,
+}
+
+/// Letters that `dead-letters replay` could not replay.
+#[derive(Serialize)]
+pub(crate) struct ReplayFailure<'a> {
+    pub(crate) origin: &'a str,
+    pub(crate) letters: u64,
+    pub(crate) first_partition: i32,
+    pub(crate) first_offset: i64,
+    pub(crate) error: ErrorInfo,
+}
+
+/// `dead-letters replay`.
+#[derive(Serialize)]
+pub(crate) struct Replay<'a> {
+    pub(crate) dry_run: bool,
+    pub(crate) redelivered: u64,
+    pub(crate) produced: u64,
+    pub(crate) resumed: u64,
+    pub(crate) replayed_earlier: u64,
+    pub(crate) duplicates: u64,
+    pub(crate) stopped: u64,
+    pub(crate) deferred: u64,
+    pub(crate) failed: u64,
+    pub(crate) unrecognized: u64,
+    pub(crate) failures: Vec<ReplayFailure<'a>>,
+    pub(crate) other_groups: &'a BTreeMap<String, std::collections::BTreeSet<String>>,
+    /// Why the replay has ended early.
+    pub(crate) error: Option<ErrorInfo>,
+}
+
 /// The output of most commands: one named list of items.
 #[derive(Serialize)]
 pub(crate) struct Listing<'a> {

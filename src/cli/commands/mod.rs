@@ -10,6 +10,7 @@ pub(super) mod configs;
 pub(super) mod connection;
 pub(super) mod consume;
 mod conversion;
+pub(super) mod dead_letters;
 pub(super) mod explain;
 pub(super) mod export;
 pub(super) mod feature_levels;

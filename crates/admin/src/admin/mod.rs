@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod configs;
 pub mod consumer;
 pub mod data_loss;
+pub mod dead_letters;
 pub mod deleted_topics;
 pub mod doubts;
 pub mod elections;

@@ -43,6 +43,20 @@ struct PartitionQueue {
     in_flight: Option<SentBatch>,
 }
 
+/// A producer id and its epoch, for idempotent writes.
+pub(super) async fn new_identity(client: &AdminClient) -> Result<(ProducerId, ProducerEpoch), AdminError> {
+    let request =
+        InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX);
+    let init = client.retrying(async || {
+        let response = client.call(Target::Any, 0..=4, &request).await?;
+        let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+        let why = is_denied.then_some("a producer needs the Write permission on its topic");
+        KafkaError::check(response.error_code, why)?;
+        Ok((response.producer_id.0, response.producer_epoch))
+    });
+    init.await
+}
+
 pub struct Producer<'a> {
     env: &'a Env,
     client: &'a AdminClient,
@@ -68,20 +82,7 @@ impl<'a> Producer<'a> {
         codec: Codec,
         acks: i16,
     ) -> Result<Producer<'a>, AdminError> {
-        let mut identity = None;
-        if acks == -1 {
-            let request = InitProducerIdRequest::default()
-                .with_transactional_id(None)
-                .with_transaction_timeout_ms(i32::MAX);
-            let init = client.retrying(async || {
-                let response = client.call(Target::Any, 0..=4, &request).await?;
-                let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
-                let why = is_denied.then_some("a producer needs the Write permission on its topic");
-                KafkaError::check(response.error_code, why)?;
-                Ok((response.producer_id.0, response.producer_epoch))
-            });
-            identity = Some(init.await?);
-        }
+        let identity = if acks == -1 { Some(new_identity(client).await?) } else { None };
         // The bootstrap server may fail before the first record arrives, so the client learns the other brokers now.
         client.retrying(async || client.broker_ids().await).await?;
         Ok(Producer {

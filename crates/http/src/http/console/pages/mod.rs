@@ -6,6 +6,7 @@ mod assets;
 mod balance;
 mod clients;
 mod context;
+mod dead_letters;
 mod delete_records;
 mod deleted_topics;
 mod explain;

@@ -3,8 +3,8 @@
 use super::context::{Context, Pending};
 use super::failure::Outcome;
 use super::{
-    Reply, acls, balance, clients, delete_records, deleted_topics, explain, group, group_reset, groups,
-    mirrors, overview, produce, quotas, records, runbook, setting_change, settings, topic, topics,
+    Reply, acls, balance, clients, dead_letters, delete_records, deleted_topics, explain, group, group_reset,
+    groups, mirrors, overview, produce, quotas, records, runbook, setting_change, settings, topic, topics,
     transactions, user_groups, users,
 };
 
@@ -45,6 +45,7 @@ pub(super) static ROUTES: &[Route] = &[
     route!("/topic", topic::partitions),
     route!("/topic/groups", groups::of_topic),
     route!("/topic/producers", transactions::producers),
+    route!("/topic/dead-letters", dead_letters::list),
     route!("/topic/explain", explain::topic),
     route!("/topic/settings", settings::list),
     route!("/topic/setting", setting_change::edit, setting_change::save),

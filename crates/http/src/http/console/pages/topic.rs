@@ -47,6 +47,7 @@ pub(super) fn frame(topic: &Topic) -> Page {
         ("Records", "/topic/records"),
         ("Groups", "/topic/groups"),
         ("Producers", "/topic/producers"),
+        ("Dead letters", "/topic/dead-letters"),
         ("Settings", "/topic/settings"),
         ("Explain", "/topic/explain"),
     ];
