@@ -599,7 +599,7 @@ def test_clients_quotas_and_explanations(console):
 PAGES = [
     ("", {}), ("/broker", {"id": 1}), ("/topics", {}), ("/topics/deleted", {}), ("/topics/new", {}), ("/groups", {}), ("/transactions", {}),
     ("/clients", {}), ("/acls", {}), ("/users", {}), ("/users/groups", {}), ("/quotas", {}), ("/explain", {}), ("/topics/reassignments", {}),
-    *[(f"/topic{view}", {"topic": "load"}) for view in ("", "/records", "/groups", "/producers", "/settings", "/explain")],
+    *[(f"/topic{view}", {"topic": "load"}) for view in ("", "/records", "/groups", "/producers", "/dead-letters", "/settings", "/explain")],
     *[(f"/group{view}", {"group": AWKWARD_GROUP}) for view in ("", "/members", "/rebalances", "/reset")],
 ]
 

@@ -229,6 +229,16 @@ def test_a_share_group_redelivers_only_the_released_record(broker, cli, topic, n
     assert deliveries == [(b"accepted", 1), (b"released", 1), (b"released", 2)]
 
 
+def test_a_dead_letter_is_listed_and_replayed_once(broker, cli, topic):
+    events, queue = topic(), topic(suffix="-dlt")
+    origin = {"topic": events, "partition": "0", "offset": "0"}
+    letter = {"value": "failed", "headers": [{"key": f"__connect.errors.{key}", "value": value} for key, value in origin.items()]}
+    cli.run(f"produce {queue} --json", stdin=json.dumps(letter))
+    assert [(it["origin"], it["pending"]) for it in cli.json(f"dead-letters list {queue}")["dead_letters"]] == [(events, 1)]
+    assert [cli.json(f"dead-letters replay {queue}")["produced"] for _ in range(2)] == [1, 0]
+    assert [(it.value(), it.headers()) for it in records(broker, events)] == [(b"failed", None)]
+
+
 def test_a_streams_group_assigns_tasks_and_creates_its_changelog(broker, cli, topic, name):
     """Only Java has a client for streams groups, so the test sends the heartbeats itself."""
     source, changelog, epoch = topic(partitions=2), f"{name}-changelog", 0

@@ -231,7 +231,8 @@ pub(crate) fn maven_class_path(name: &str) -> Result<String, String> {
 fn java() -> Result<(), String> {
     let (jars, classes) = (kafka_class_path()?, compat().join("java-classes"));
     build_java_messages()?;
-    build_java_serializers()?;
+    build_java_apart("java-serializers", &["ConfluentApi.java", "Serializers.java"])?;
+    build_java_apart("java-dead-letters", &["FailingApps.java"])?;
     let programs = ["Tools", "ShareClient", "StreamsApp", "GroupConsumers", "SequenceProducer"]
         .map(|name| format!("compat-tests/java/{name}.java"));
     let made_from: Vec<PathBuf> =
@@ -244,12 +245,12 @@ fn java() -> Result<(), String> {
     })
 }
 
-/// Compiles the program that `compat-tests/test_schema_java.py` runs. Its libraries conflict with Kafka's, so it has its own class path.
-fn build_java_serializers() -> Result<(), String> {
-    let (jars, classes) = (maven_class_path("java-serializers")?, compat().join("java-serializers-classes"));
-    let inputs = ["pom.xml", "ConfluentApi.java", "Serializers.java"]
-        .map(|name| Path::new("compat-tests/java-serializers").join(name));
-    once("java-serializers-classes", &inputs, &classes, || {
+/// Compiles a program in `compat-tests/NAME` whose libraries conflict with Kafka's, so that it has its own class path.
+fn build_java_apart(name: &str, sources: &[&str]) -> Result<(), String> {
+    let (jars, classes) = (maven_class_path(name)?, compat().join(format!("{name}-classes")));
+    let files = ["pom.xml"].iter().chain(sources);
+    let inputs: Vec<PathBuf> = files.map(|file| Path::new("compat-tests").join(name).join(file)).collect();
+    once(&format!("{name}-classes"), &inputs, &classes, || {
         std::fs::create_dir_all(&classes).map_err(|e| e.to_string())?;
         let mut compile = command("javac", &["-nowarn", "-d", &classes.to_string_lossy(), "-cp", &jars]);
         compile.args(&inputs[1..]);

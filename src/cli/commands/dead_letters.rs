@@ -255,7 +255,7 @@ fn print_report(out: &Output, report: &Report, selection: &Selection, options: &
     for (count, why) in [
         (report.replayed_earlier, "replayed earlier"),
         (report.duplicates, "the same record as another letter"),
-        (report.stopped, &limit),
+        (report.stopped, limit.as_str()),
         (report.deferred, "left for a later replay"),
         (report.failed, "failed"),
     ] {

@@ -138,7 +138,7 @@ impl Format {
 
     fn has(&self, name: &[u8]) -> bool {
         let mut names =
-            [&self.origin, self.group, self.exceptions, self.reasons, self.others].into_iter().flatten();
+            [&self.origin[..], self.group, self.exceptions, self.reasons, self.others].into_iter().flatten();
         self.suffix(name).is_some_and(|suffix| names.any(|it| it.as_bytes() == suffix))
     }
 

@@ -224,8 +224,8 @@ impl<'a> Reader<'a> {
             return Ok(data);
         }
         check_partition(partition, data.error_code, None)?;
-        let mut complete = batches(data.records.as_deref().unwrap_or_default()).map_while(Result::ok);
-        if !complete.any(|it| it.header().last_offset() >= position) {
+        let records = data.records.as_deref().unwrap_or_default();
+        if !batches(records).map_while(Result::ok).any(|it| it.header().last_offset() >= position) {
             let why = format!("The leader of {partition} returns no record at offset {position}");
             return Err(KafkaError::new(ErrorCode::RequestTimedOut, why).into());
         }

@@ -388,13 +388,13 @@ impl<'a> StateWriter<'a> {
         state: &mut State<'_>,
         records: Vec<(String, Option<&Batch>)>,
     ) -> Result<(), AdminError> {
-        let encode = |batch| serde_json::to_vec(batch).expect("a batch has no map");
+        let encode = |batch: &Batch| serde_json::to_vec(batch).expect("a batch has no map");
         let records =
             Vec::from_iter(records.into_iter().map(|(key, batch)| (key.into_bytes(), batch.map(encode))));
         let topic = state.partition.topic.clone();
         for (key, value) in records.iter().cloned() {
             let record = NewRecord {
-                topic: (*topic).into(),
+                topic: topic.clone(),
                 partition: Some(0),
                 key: Some(key),
                 value,
