@@ -12,7 +12,7 @@ use crate::admin::requests::{self, ListedTopic, Listing};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
 use crate::schema::api::fetch_response::PartitionData;
 use crate::security::acl::Operation;
-use crate::types::{ErrorCode, Ms, Offset, TopicPartition};
+use crate::types::{ErrorCode, Ms, Offset, PartitionIndex, TopicPartition};
 use crate::wire::batch::{BatchHeader, batches};
 
 /// The console reads inside a node, for several users at once.
@@ -89,6 +89,10 @@ impl Queue {
             (TopicPartition::new(self.name.as_str(), index), range)
         });
         ranges.filter(|it| !it.1.is_empty()).collect()
+    }
+
+    pub(super) fn has_deleted(&self, (partition, offset): (PartitionIndex, Offset)) -> bool {
+        self.logs.get(partition as usize).is_none_or(|log| offset < log.start)
     }
 
     pub(super) fn warning(&self) -> Option<String> {

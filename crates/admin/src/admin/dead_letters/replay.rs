@@ -174,6 +174,9 @@ impl<'a> Replay<'a> {
                 Ok(true) => self.report.resumed += batch.letters.len() as u64,
                 Ok(false) => batch.letters.clear(),
                 Err(error) if error.is_retriable() => return Err(error),
+                Err(_) if batch.letters.iter().all(|it| self.queue.has_deleted(it.at)) => {
+                    batch.letters.clear()
+                }
                 Err(error) => {
                     let count = counted(batch.letters.len(), "letter");
                     self.warn(format!(
@@ -190,14 +193,19 @@ impl<'a> Replay<'a> {
 
     /// Returns false if the batch is not delivered. Its letters then wait for a replay again.
     async fn deliver_again(&mut self, batch: &mut Batch) -> Result<bool, AdminError> {
+        let topic = self.origin(&batch.origin()).await?;
         if let Route::Redeliver { .. } = batch.route {
+            // The token and the offsets mean nothing to a recreated topic.
+            if reader::id_of(&topic) != batch.topic_id {
+                return Ok(false);
+            }
             let outcome = delivery::redeliver(self.client, batch).await;
             if has_code(&outcome, ErrorCode::GroupIdNotFound) {
                 return Ok(false);
             }
             return self.is_redelivered(batch, &outcome?).await;
         }
-        self.origin(&batch.origin()).await?;
+        reader::require(&topic, &batch.topic, Operation::Write)?;
         let resumed = delivery::resume_produce(self.client, &self.queue.name, batch).await?;
         let is_written = matches!(resumed.outcome, Some(Produced::Written(_)));
         if resumed.is_unverified
@@ -345,14 +353,16 @@ impl<'a> Replay<'a> {
         };
         while !parcels.is_empty() {
             let wanted = parcels.len().min(per_batch.clamp(1, BATCH_LETTERS));
+            let group = source.1.as_deref().filter(|_| self.can_redeliver);
             let (count, denial) =
                 match origin::read_records(self.client, &mut parcels[..wanted], CHUNK_BYTES).await {
                     Ok(count) => (count, None),
-                    Err(error) if error.is_denial() => (wanted, Some(error)),
+                    // The copy in a letter suffices to produce its record.
+                    Err(error) if error.is_denial() && group.is_none() => (wanted, Some(error)),
                     Err(error) => return self.fail(&parcels, error),
                 };
             let mut batch = Vec::from_iter(parcels.drain(..count));
-            if let Some(group) = source.1.as_deref().filter(|_| self.can_redeliver) {
+            if let Some(group) = group {
                 let of = SharePartition { group, topic: &source.0.topic, partition: source.0.partition };
                 batch = self.redeliver(of, &topic, batch).await?;
             }
@@ -397,10 +407,6 @@ impl<'a> Replay<'a> {
         parcels: Vec<Parcel>,
     ) -> Result<Vec<Parcel>, AdminError> {
         let (mut ready, mut others): (Vec<_>, Vec<_>) = parcels.into_iter().partition(|it| it.is_in_log);
-        // Without this permission no record is known to be in the log, and all would be produced.
-        if let Err(error) = reader::require(topic, of.topic, Operation::Read) {
-            return self.fail(&others, error).map(|()| Vec::new());
-        }
         let (mut waiting, mut advanced) = (Vec::new(), Instant::now());
         while !ready.is_empty() {
             let token = redeliver::token(self.client, of).await.map_err(delivery::needing_share_access(of));
