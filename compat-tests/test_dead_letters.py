@@ -308,7 +308,7 @@ def test_a_share_letter_is_produced_on_request_or_if_its_origin_is_deleted(node,
     answered(lambda: other.commit(offsets=[TopicPartition(name, 0, 1)], asynchronous=False))
     other.close()
     first = TopicPartition(name, 0, 4)
-    admin_at(node.bootstrap).delete_records([first])[first].result(60)
+    answered(lambda: admin_at(node.bootstrap).delete_records([first])[first].result(60))
     report = node.json(f"dead-letters replay {queue} --dry-run", status=0 if copies else 1)
     assert counts(report) == {"redelivered": 4, "produced" if copies else "failed": 2}
     report = node.json(f"dead-letters replay {queue} --produce", status=0 if copies else 1)
@@ -476,7 +476,7 @@ def test_the_console_lists_letters_as_text(new_broker, name):
         console.open("/topic", topic=queue)
         assert "1 record is not recognized" in console.click("Dead letters")
         first, second = console.rows()
-        assert first[:3] + first[4:8] == [name, "–", "streams", "3", "1", "2", "0"] and MARKUP in second[3]
+        assert first[:5] == [name, "streams", "3", "1", "0"] and MARKUP in second[6]
         assert console.axe_findings() == []
         console.submit("Filter", error="SCRIPT")
         assert len(console.rows()) == 1 and "Offset 3 of" in console.click("First letter")

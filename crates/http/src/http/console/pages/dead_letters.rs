@@ -42,34 +42,20 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
         page.add(&Notice::new(Tone::Neutral, "This is a part of the topic", &detail));
     }
     summary.warnings.iter().for_each(|it| page.add(&Notice::new(Tone::Warning, it, "")));
-    let columns = [
-        "Origin",
-        "Group",
-        "Kind",
-        "Error",
-        "#Letters",
-        "#Pending",
-        "#Replayed",
-        "#Stopped",
-        "Newest (UTC)",
-        "",
-    ];
+    let columns = ["Origin", "Group", "#Letters", "#Pending", "#Stopped", "#Newest", "Error"];
     let mut table =
         Table::new(&columns, "No dead letters of share groups, Streams, Connect or Spring Kafka were found.");
     for it in &summary.groups {
         let state = |count: u64| Span::number(summary.has_state.then_some(count.cast_signed()));
-        let record = Url::topic("/topic/record", &topic.name).with("partition", &it.first.0.to_string());
+        let group = it.group.iter().map(|group| Span::link(group, Url::group("/group", group)));
         table.push(row![
             Span::topic(&it.origin),
-            it.group.as_ref().map_or_else(Span::none, |group| Span::link(group, Url::group("/group", group))),
-            Span::text(it.kind.name()),
-            error(it),
+            Vec::from_iter(group.chain([Span::muted(it.kind.name())])),
             Span::number(Some(it.letters.cast_signed())),
             state(it.pending()),
-            state(it.replayed),
             state(it.stopped),
-            Span::time(it.newest),
-            Span::link("First letter", record.with("offset", &it.first.1.to_string())),
+            Span::duration(Some(cx.session.now().saturating_sub(it.newest).max(0))),
+            error(&topic.name, it),
         ]);
     }
     let filter = Form::filter(cx, "Filter")
@@ -81,7 +67,10 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
     Ok(page.with(&Card::new("Dead letters").note(&note).with(&filter).with(&table.sortable(cx))).into())
 }
 
-fn error(group: &LetterGroup) -> Cell {
+fn error(topic: &str, group: &LetterGroup) -> Cell {
+    let (partition, offset) = group.first;
+    let first = Url::topic("/topic/record", topic).with("partition", &partition.to_string());
+    let link = Span::link("First letter", first.with("offset", &offset.to_string()));
     let parts = [group.exception.as_deref().map(Span::code), group.message.as_deref().map(Span::text)];
-    parts.into_iter().flatten().collect()
+    parts.into_iter().flatten().chain([link]).collect()
 }
