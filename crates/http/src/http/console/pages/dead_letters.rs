@@ -70,7 +70,7 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
 fn error(topic: &str, group: &LetterGroup) -> Cell {
     let (partition, offset) = group.first;
     let first = Url::topic("/topic/record", topic).with("partition", &partition.to_string());
-    let link = Span::link("First letter", first.with("offset", &offset.to_string()));
+    let link = Span::button("First letter", first.with("offset", &offset.to_string()));
     let parts = [group.exception.as_deref().map(Span::code), group.message.as_deref().map(Span::text)];
     parts.into_iter().flatten().chain([link]).collect()
 }
