@@ -18,6 +18,7 @@ from rig.cli import cli, command, replicas, result
 from rig.cluster import Cluster
 from rig.links import Links
 from rig.load import Load, check, fill
+from rig.queues import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, hours_ago, until_queue
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
@@ -247,3 +248,28 @@ def test_a_topic_policy_waits_for_the_upgrade_and_survives_a_rollback(released: 
     run_controller_as(places.OTTLA)
     assert "topic.policy.max.partitions" in cli(cluster, "topics create later --partitions 2", status=1).stderr
     assert "meanwhile" in cli(cluster, "topics check", status=3).stdout
+
+
+def test_a_queue_is_unknown_where_an_older_release_leads_or_coordinates(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    if version_of(released) != (0, 5):
+        pytest.skip("this is for the last release that does not report its queues")
+    cluster = ends(Cluster("mixed-queue", nodes=2, controllers=1, properties={**PROMPT_SHARE_GROUPS, "min.insync.replicas": 1}))
+    for node in cluster.nodes:
+        node.program = released
+    cluster.start()
+    create_topics(cluster, "__consumer_offsets", assignment=[[1]], config={"cleanup.policy": "compact"})
+    create_topics(cluster, "jobs", assignment=[[2]])
+    configure_group(cluster, "workers", EARLIEST)
+    fill(cluster, "jobs", ["done"])
+    with Worker(cluster.bootstrap, "workers", "jobs") as worker:
+        worker.drain(1)
+    fill(cluster, "jobs", ["left"] * 2, timestamps=[hours_ago(2)] * 2)
+    for node, cause in zip(cluster.nodes, ["coordinator is Apache Kafka or an older", "leader runs an older"], strict=True):
+        queue = until_queue(cluster, "workers", unsettled=2, waiting=None, in_flight=None, dead=None)
+        assert queue["oldest_unsettled_age_ms"] // 3_600_000 == 2 and cause in queue["notes"][0], queue
+        assert "unknown" in cli(cluster, "groups describe workers").stdout
+        assert "unknown" in cli(cluster, "explain group workers", status=3).stdout
+        node.stop()
+        node.program = places.OTTLA
+        node.start()
+    until_queue(cluster, "workers", unsettled=2, waiting=2, in_flight=0)

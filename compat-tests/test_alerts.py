@@ -18,6 +18,7 @@ UNDER_REPLICATED = "kafka_server_replicamanager_underreplicatedpartitions"
 OFFLINE_DIRECTORIES = "kafka_log_logmanager_offlinelogdirectorycount"
 CPU = "process_cpu_seconds_total"
 EXPIRY = 'ottla_certificate_expiry_timestamp_seconds{listener="SSL",subject="CN=node"}'
+QUEUE_AGE = 'ottla_share_group_oldest_unsettled_age_seconds{group="workers",topic="jobs",partition="0"}'
 SYNC_ERRORS = 'ottla_mirror_sync_errors{mirror="dr"}'
 # The time at which the failures of nodes begin.
 ONSET = 3 * MINUTE
@@ -122,6 +123,7 @@ ORDINARY_USE = [
     Scenario("a pod is replaced", alone() | {"old": node(up=onset(None, 1)), "new": node(up=onset(1, None))}),
     Scenario("a busy group commits every few seconds", alone(lag(50_000, 5))),
     Scenario("a read_committed group is behind aborted records", alone(lag(5000, 0))),
+    Scenario("a job is retried for eight minutes", alone({QUEUE_AGE: lambda time: time % (8 * MINUTE)}), duration=20 * MINUTE),
     Scenario("a mirror retries briefly", alone(mirror(retrying_partitions=during(4 * MINUTE, 5 * MINUTE, 1)))),
     Scenario("the source of a paused topic is down", alone(mirror("PAUSED", retrying_partitions=onset(1), contact_age_seconds=since_onset))),
     Scenario("warnings are silenced", alone({EXPIRY: 3 * DAY, SYNC_ERRORS: 1, finding("CERTIFICATE_EXPIRING"): 0, finding("MIRROR_SYNC_FAILING"): 0})),
@@ -175,6 +177,8 @@ NODE_FAILURES = [
     Scenario("the diagnosis does not finish", alone({finding("NO_ACTIVE_CONTROLLER"): onset(None)}), fires=["HealthUnknown"]),
     Scenario("a group stops", alone(lag(lambda time: 100 * time, lambda time: time)), fires=["ConsumerLag", "ConsumerLagSeconds"], duration=18 * MINUTE),
     Scenario("the age of a large lag is unknown", alone(lag(5000, None)), fires=["ConsumerLag"]),
+    Scenario("the workers of a queue are gone", alone({QUEUE_AGE: lambda time: time}), fires=["QueueRecordTooOld"], duration=18 * MINUTE),
+    Scenario("a dead-letter topic is unavailable", alone(found("DEAD_LETTERS_UNWRITABLE")), fires=["DeadLettersUnwritable"]),
     Scenario("a certificate expires", alone({EXPIRY: 3 * DAY} | found("CERTIFICATE_EXPIRING")), fires=["CertificateExpiresSoon"], notifications={
         "CertificateExpiresSoon": (
             {"job": "ottla", "instance": "a", "listener": "SSL", "subject": "CN=node", "severity": "warning"},

@@ -490,6 +490,8 @@ RPCS = [
     many_elements("ListGroupSummaries", 10028, b"\2g", RESPONSE_BYTES // 208, b"\1\1", struct.pack(">??i", True, True, 100)),
     long_array("ConsumerStart", 10029, UUID + bytes(13), bytes(8)),
     long_text("ListRejections", 10031),
+    long_text("DescribeQueue", 10032),
+    many_elements("DescribeSharePartitions", 10033, bytes(4) + UUID + bytes(15), 10_000, b"\2\2g", error=INVALID_REQUEST),
     mirror_call("AlterMirror", 10040, "names", lambda n: f'["m",false,{{"Topics":[[{quoted_names(n)}],"Pause"]}}]', 1_250_000 - 6, "1250000 JSON values"),
     mirror_call("AlterMirror", 10040, "settings",
                 lambda n: '["m",false,{"Broker":{"Topics":[' + listed(f'[["{TOPIC_ID}",0],{{"Configure":{{"a":"b"}}}}]', n) + "]}}]",

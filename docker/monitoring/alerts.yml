@@ -49,7 +49,7 @@ groups:
       - alert: ClusterWarning
         expr: >-
           max by (job, code, runbook) (ottla_health_findings{severity="warning",
-          code!~"TRIAL_SKIPPED|DISK_NEARLY_FULL|BALANCE_STALLED|MIRROR_SYNC_FAILING|CERTIFICATE_EXPIRING"}) > 0
+          code!~"TRIAL_SKIPPED|DISK_NEARLY_FULL|BALANCE_STALLED|MIRROR_SYNC_FAILING|CERTIFICATE_EXPIRING|DEAD_LETTERS_UNWRITABLE"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations: *finding
@@ -178,6 +178,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind on {{ $labels.topic }}"
           description: "Run ottla groups describe to see its members."
+      - alert: QueueRecordTooOld
+        expr: max by (job, group, topic) (ottla_share_group_oldest_unsettled_age_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Share group {{ $labels.group }} has not settled a record of {{ $labels.topic }} that is {{ $value | humanizeDuration }} old"
+          description: "See docs/runbooks/queue-not-moving.md."
+      - alert: DeadLettersUnwritable
+        expr: max by (job) (ottla_health_findings{code="DEAD_LETTERS_UNWRITABLE"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Share groups cannot write their dead letters"
+          description: "Run ottla cluster health, and see docs/runbooks/dead-letters-unwritable.md."
       - alert: BalanceStalled
         expr: max by (job) (ottla_health_findings{code="BALANCE_STALLED"}) > 0
         for: 5m

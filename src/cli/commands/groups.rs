@@ -1,6 +1,7 @@
 //! `ottla groups`.
 
 mod control;
+mod queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +42,7 @@ enum Action {
         #[arg(long)]
         state: Option<String>,
     },
-    /// Show the members, offsets and lag of groups
+    /// Show the members, offsets and lag of groups, and the records of share groups by state
     Describe {
         /// The groups [default: all]
         groups: Vec<String>,
@@ -243,6 +244,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                 paused: None,
                 pause: None,
                 held_by_mirror: None,
+                queue: None,
                 error: cx.out.item_error(Some(&item_error(error))),
             })
         }));
@@ -288,6 +290,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
                     out.item_errors(rows, columns[0]);
                 }
             }
+            queue::print(out, &item["queue"]);
         }
         out.item_errors(&items, "group");
     });
@@ -310,6 +313,11 @@ async fn group_item(
     }
     let positions = group_offsets::positions(client, &group).await?;
     let uncommitted_partitions = group_offsets::count_uncommitted(client, &positions).await.ok();
+    let mut queue = None;
+    if group.group_type == GroupType::Share {
+        let asks_coordinator = !without_activity.contains(&group.coordinator);
+        queue = Some(Box::pin(queue::load(client, id, &positions, asks_coordinator)).await?);
+    }
     let members = group.members.iter().map(|it| json::GroupMember {
         member_id: &it.id,
         instance_id: it.instance_id.as_deref(),
@@ -338,6 +346,7 @@ async fn group_item(
         paused: Some(activity.as_ref().is_some_and(GroupActivity::is_paused)),
         pause: control::pause_field(activity.as_ref().and_then(|it| it.control.as_ref())),
         held_by_mirror: activity.as_ref().and_then(|it| it.holding_mirror.as_deref()),
+        queue: queue.as_ref().map(queue::field),
         members: members.collect(),
         offsets: offsets.collect(),
         error: None,

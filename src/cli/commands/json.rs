@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::admin::explain::FindingJson;
 use crate::admin::items::TopicPartitions;
+use crate::admin::queues::{PartitionQueue, QueueFigures};
 use crate::admin::quotas::QuotaEntity;
 use crate::admin::reassignment;
 use crate::schema::balance::Objective;
@@ -232,7 +233,20 @@ pub(crate) struct Group<'a> {
     pub(crate) pause: Option<Pause<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held_by_mirror: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queue: Option<Queue<'a>>,
     pub(crate) error: Option<ErrorInfo>,
+}
+
+/// The records of a share group.
+#[derive(Serialize)]
+pub(crate) struct Queue<'a> {
+    #[serde(flatten)]
+    pub(crate) total: QueueFigures,
+    pub(crate) dead: Option<i64>,
+    pub(crate) dead_letter_topic: Option<&'a str>,
+    pub(crate) partitions: Vec<InPartition<'a, &'a PartitionQueue>>,
+    pub(crate) notes: Vec<String>,
 }
 
 #[derive(Serialize)]

@@ -239,7 +239,7 @@ fn seek_topics(offsets: &BTreeMap<Partition, i64>) -> Vec<SeekTopic> {
 
 /// Sends a private RPC that is safe to repeat. A broker that lacks it closes the connection. So does one that dies, but that one
 /// does not accept the next connection and close it again.
-async fn call_coordinator<R: Request>(
+pub(super) async fn call_coordinator<R: Request>(
     client: &AdminClient,
     group: &str,
     request: &R,

@@ -33,6 +33,7 @@ pub mod offsets_file;
 mod offsets_topic;
 pub mod partition_states;
 pub mod producer;
+pub mod queues;
 pub mod quotas;
 pub mod rack_loss;
 pub mod reassignment;

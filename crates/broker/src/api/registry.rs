@@ -197,6 +197,8 @@ pub static PRIVATE: &[Entry] = &[
     entry::<operations::list_group_summaries::ListGroupSummaries>(),
     entry::<operations::consumer_start::ConsumerStart>(),
     entry::<operations::list_rejections::ListRejections>(),
+    entry::<super::share::DescribeQueue>(),
+    entry::<super::share::DescribeSharePartitions>(),
     entry::<operations::alter_mirror::AlterMirror>(),
     entry::<operations::describe_mirrors::DescribeMirrors>(),
     entry::<operations::check_mirror_source::CheckMirrorSource>(),

@@ -202,6 +202,9 @@ codes! {
     TopicCreationBlocked = "TOPIC_CREATION_BLOCKED", Warning, "clients-failing",
         "Topics that are created on first use cannot be created, but no client has needed them recently",
         "Resolve the error before a client needs them.";
+    DeadLettersUnwritable = "DEAD_LETTERS_UNWRITABLE", Warning, "dead-letters-unwritable",
+        "Share groups cannot write dead letters, so those records stay unsettled and will stop their queues",
+        "Create, configure or repair the dead-letter topic. The leaders keep trying.";
     LagSeriesOmitted = "LAG_SERIES_OMITTED", Warning, "checks-incomplete",
         "Groups have no lag metrics, so no lag alert can fire for them",
         "Delete abandoned groups, or raise metrics.consumer.lag.max.series.";

@@ -90,6 +90,8 @@ pub const PRIVATE_APIS: &[ApiVersion] = &[
     private(10_028, "ListGroupSummaries"),
     private(10_029, "ConsumerStart"),
     private(10_031, "ListRejections"),
+    private(10_032, "DescribeQueue"),
+    private(10_033, "DescribeSharePartitions"),
     private(10_040, "AlterMirror"),
     private(10_041, "DescribeMirrors"),
     private(10_042, "CheckMirrorSource"),

@@ -376,8 +376,18 @@ metrics! {
         GROUPS_BY_TYPE: Gauge "ottla_groups" [protocol, state];
         /// The age of the first unconsumed batch outside aborted and open transactions, or 0 if there is none.
         GROUP_LAG_SECONDS: Gauge "ottla_consumergroup_lag_seconds" [consumergroup, topic, partition];
-        /// Committed offsets without series, because of metrics.consumer.lag.max.series.
+        /// Committed offsets and share partitions without series, because of metrics.consumer.lag.max.series.
         OMITTED_OFFSETS: Gauge "ottla_consumergroup_omitted_offsets" [];
+    }
+    "Share groups" "A group's coordinator reports it, whether or not it has members. The [queue reference](queues.md) defines the figures." {
+        /// Unsettled records. The state is waiting, in_flight, backing_off or awaiting_dead_letter.
+        QUEUE_RECORDS: Gauge "ottla_share_group_records" [group, topic, partition, state];
+        /// Records in the group's dead-letter topic.
+        QUEUE_DEAD: Gauge "ottla_share_group_dead_letters" [group, dead_letter_topic];
+        /// Records written to that topic, including those that have been deleted.
+        QUEUE_DEAD_WRITTEN: Counter "ottla_share_group_dead_letters_written_total" [group, dead_letter_topic];
+        /// The age of the oldest unsettled record, or 0 if there is none.
+        QUEUE_AGE: Gauge "ottla_share_group_oldest_unsettled_age_seconds" [group, topic, partition];
     }
     "Transactions" "A transaction's coordinator counts it every `metrics.consumer.lag.interval.ms`." {
         /// Transactional ids by the state of their last transaction.

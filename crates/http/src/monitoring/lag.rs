@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::Broker;
 use crate::api::data::{LeaderOffsets, ask_leader_for_lag};
+use crate::api::share::{DeadLetterTopic, QueuePartition, count_dead_letters, measure_queues};
 use crate::api::stats::RequestStats;
 use crate::coordinator::group::state::GroupId;
 use crate::coordinator::group::summary::{GroupSummary, summarize};
@@ -34,6 +35,11 @@ pub(super) struct GroupsReport {
     /// The number of groups by protocol and state.
     pub(super) counts: BTreeMap<(&'static str, &'static str), usize>,
     pub(super) groups: Vec<GroupLag>,
+    /// The partitions of the share groups that have series.
+    pub(super) queues: Vec<QueuePartition>,
+    pub(super) dead_letters: Vec<DeadLetterTopic>,
+    /// The wall clock at the end of the round.
+    pub(super) measured_at: Ms,
     pub(super) omitted_offsets: usize,
     /// The groups without series and their numbers of members, the most active first.
     omitted_groups: Vec<(GroupId, usize)>,
@@ -125,9 +131,18 @@ impl Lag {
                 );
             }
             let wants_timestamps = stats.lag.lock().read_at.is_some_and(|at| at.elapsed() < SCRAPED_LATELY);
-            known =
-                refresh(broker, &image, committed_offsets(&image, &report), known, wants_timestamps).await;
-            report.fill_in(&image, &known, broker.clock.now());
+            if !wants_timestamps {
+                // Only a scrape reads these, and they cost requests to the share coordinators.
+                report.queues.clear();
+            }
+            let last = Arc::clone(&self.report.lock());
+            report.resume_queues(broker, &last);
+            let lags = refresh(broker, &image, committed_offsets(&image, &report), known, wants_timestamps);
+            let queues = report.queues.iter_mut().collect();
+            let dead_letters = count_dead_letters(broker, &mut report.dead_letters);
+            (known, (), ()) = join3(lags, measure_queues(broker, queues), dead_letters).await;
+            report.measured_at = broker.clock.now();
+            report.fill_in(&image, &known, report.measured_at);
             report.publish_totals(stats);
             *self.report.lock() = Arc::new(report);
         }
@@ -141,14 +156,15 @@ impl GroupsReport {
         let existing = || {
             summary.offsets.iter().filter_map(|(name, offsets)| Some((image.topics().get(name)?, offsets)))
         };
-        let Some(left) =
-            capacity.checked_sub(1 + existing().map(|(topic, _)| topic.partitions.len()).sum::<usize>())
-        else {
-            self.omitted_offsets += existing().map(|(_, offsets)| offsets.len()).sum::<usize>();
+        let queue = QueuePartition::all(image, &summary.group.id, &summary.share_positions);
+        let partitions = queue.len() + existing().map(|(topic, _)| topic.partitions.len()).sum::<usize>();
+        let Some(left) = capacity.checked_sub(1 + partitions) else {
+            self.omitted_offsets += queue.len() + existing().map(|(_, offsets)| offsets.len()).sum::<usize>();
             self.omitted_groups.push((summary.group.id.clone(), summary.members));
             return;
         };
         *capacity = left;
+        self.queues.extend(queue);
         let topic_lag = |(topic, offsets): (&Arc<Topic>, &Vec<(PartitionIndex, Offset)>)| {
             let committed = |index| {
                 offsets.binary_search_by_key(&index, |(at, _)| *at).map_or(-1, |at| offsets[at].1.max(-1))
@@ -163,6 +179,23 @@ impl GroupsReport {
         };
         let topics = existing().map(topic_lag).collect();
         self.groups.push(GroupLag { id: summary.group.id, members: summary.members, topics });
+    }
+
+    /// Starts the share groups from their last known figures, which stay if a leader does not respond.
+    fn resume_queues(&mut self, broker: &Broker, last: &GroupsReport) {
+        let earlier: BTreeMap<_, _> = last.queues.iter().map(|it| (&it.key, it)).collect_btree();
+        for it in &mut self.queues {
+            if let Some(earlier) = earlier.get(&it.key).copied() {
+                it.resume(earlier);
+            }
+        }
+        let counts: BTreeMap<_, _> =
+            last.dead_letters.iter().map(|it| ((&*it.group, &*it.name), it.count)).collect_btree();
+        for partitions in self.queues.chunk_by(|a, b| a.key.group == b.key.group) {
+            let Some(topic) = DeadLetterTopic::of(broker, &partitions[0].key.group) else { continue };
+            let count = counts.get(&(&*topic.group, &*topic.name)).copied().flatten();
+            self.dead_letters.push(DeadLetterTopic { count, ..topic });
+        }
     }
 
     fn describe_omitted(&self) -> Option<String> {

@@ -4,6 +4,7 @@ mod coordinator;
 mod membership;
 mod partitions;
 mod progress;
+mod queue;
 mod rebalances;
 mod state_topics;
 mod transactions;
@@ -17,6 +18,8 @@ use super::internal_topics::TRANSACTIONS;
 use super::{Explanation, Finding, Severity, mirror, rejected};
 use crate::admin::group_control::{self, GroupActivity};
 use crate::admin::groups::{self, Group, GroupMember, GroupType};
+use crate::admin::items::Partition;
+use crate::admin::queues::{self, QueueReport, SharePartitionStatus};
 use crate::admin::rejections::{self, RecentRejections, Rejection};
 use crate::admin::text::last_argument;
 use crate::admin::{AdminClient, AdminError};
@@ -35,11 +38,15 @@ const STREAMS_STALL_MS: Ms = 90_000;
 /// Three times the default `offset.flush.interval.ms` of Kafka Connect.
 const CONNECT_STALL_MS: Ms = 180_000;
 
+const QUEUE_UNKNOWN: &str = "Which records are in flight or backing off is unknown.";
+
 /// What is known about the group.
 struct Facts {
     group: Group,
     /// `None` if the coordinator is Apache Kafka or an older release.
     activity: Option<GroupActivity>,
+    /// `None` unless the group is a share group whose coordinator reports its records.
+    queue: Option<QueueReport>,
     now_ms: Ms,
 }
 
@@ -51,6 +58,11 @@ impl Facts {
 
     fn age(&self, time_ms: Ms) -> Ms {
         self.now_ms.saturating_sub(time_ms).max(0)
+    }
+
+    /// The state of a share partition, if its leader has reported it.
+    fn share_status(&self, partition: &Partition) -> Option<&SharePartitionStatus> {
+        self.queue.as_ref()?.partitions.get(partition).filter(|it| it.is_known())
     }
 
     fn is_held(&self) -> bool {
@@ -145,7 +157,9 @@ async fn findings(
     checks.check_share_state(client, &described).await;
     let activity = group_control::activity(client, group).await?;
     let now_ms = activity.as_ref().map_or_else(|| client.now(), |it| it.now_ms);
-    let facts = Facts { group: described, activity, now_ms };
+    let has_queue = described.group_type == GroupType::Share && activity.is_some();
+    let queue = if has_queue { Box::pin(queues::report(client, group)).await? } else { None };
+    let facts = Facts { group: described, activity, queue, now_ms };
 
     let offsets = partitions::load(client, &facts).await?;
     let mut findings = Vec::new();
@@ -168,6 +182,8 @@ async fn findings(
     }
     if facts.activity.is_none() {
         findings.push(limited_evidence(&facts));
+    } else if has_queue && facts.queue.is_none() {
+        findings.push(Finding { cause: QUEUE_UNKNOWN.to_owned(), ..limited_evidence(&facts) });
     }
     Ok(findings)
 }
@@ -225,7 +241,8 @@ fn add_rejections(findings: &mut Vec<Finding>, entries: &[Rejection], gaps: Vec<
     // A member that the broker holds back looks stalled, and neither a thread dump nor skipping a record would help it.
     let is_held_back = entries.iter().any(|it| {
         let is_current = it.listed.age_ms < it.listed.throttle_ms.saturating_add(STALL_MS);
-        is_current && (it.is_throttle() || ["Fetch", "OffsetCommit"].contains(&it.listed.request.as_str()))
+        let consuming = ["Fetch", "OffsetCommit", "ShareFetch", "ShareAcknowledge"];
+        is_current && (it.is_throttle() || consuming.contains(&it.listed.request.as_str()))
     });
     for stall in findings.iter_mut().filter(|it| {
         is_held_back
@@ -258,7 +275,7 @@ fn no_problem(facts: &Facts, offsets: &partitions::GroupOffsets) -> Finding {
         ),
     ];
     let uncommitted = offsets.partitions.values().filter(|it| it.committed.is_none()).count();
-    evidence.extend(groups::lag_caveat(uncommitted));
+    evidence.extend(queue::summary(facts).or_else(|| groups::lag_caveat(uncommitted)));
     finding(
         "NO_PROBLEM_FOUND",
         Severity::Info,
@@ -272,7 +289,10 @@ fn limited_evidence(facts: &Facts) -> Finding {
     finding(
         "LIMITED_EVIDENCE",
         Severity::Info,
-        "The causes of rebalances, commit times and rejected commits are unknown.",
+        match facts.group.group_type {
+            GroupType::Share => format!("The causes of rebalances are unknown. {QUEUE_UNKNOWN}"),
+            _ => "The causes of rebalances, commit times and rejected commits are unknown.".to_owned(),
+        },
         vec![format!(
             "Broker {}, the coordinator, is Apache Kafka or an older ottla release, so only the public protocol was used.",
             facts.group.coordinator

@@ -404,6 +404,11 @@ pub(super) const RULES: &[AccessRule] = &[
         ],
     ),
     rule(
+        messages::describe_queue::DescribeQueueRequest::KEY,
+        &[check(Describe, Group, Whole), check(Describe, Topic, Omitted)],
+    ),
+    nodes_only!(messages::describe_queue::DescribeSharePartitionsRequest),
+    rule(
         messages::mirror::AlterMirrorRequest::KEY,
         &[
             check(Alter, Cluster, Whole).when("an operator's changes"),

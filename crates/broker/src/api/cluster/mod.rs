@@ -12,6 +12,7 @@ mod client_defaults;
 pub mod connection_limit;
 mod controller_registration;
 pub mod controller_report;
+mod dead_letters;
 mod describe_cluster;
 mod describe_log_dirs;
 mod describe_quorum;

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::join3;
 
-use super::{client_defaults, controller_report, hanging_transactions, health_trial, peer_access, warnings};
+use super::{
+    client_defaults, controller_report, dead_letters, hanging_transactions, health_trial, peer_access,
+    warnings,
+};
 use crate::admin::health::{
     Code, Conditions, MetadataProblems, NodeReport, ReportQuery, Subject, balance_conditions,
 };
@@ -43,7 +46,7 @@ pub(super) async fn respond(cx: &RequestContext, query: ReportQuery) -> NodeRepo
             let user = Some(cx).filter(|it| !it.is_allowed(Operation::ClusterAction, Resource::Cluster));
             let stats = cx.connection.stats.as_ref().map(|it| &*it.node);
             report.conditions = conditions_for(broker, cx.services(), cx.security(), stats, user).await;
-            report.notices = notices(broker, cx.services());
+            report.notices = notices(broker, cx.services(), user);
         }
         ReportQuery::Warnings => report = Box::pin(warnings::of_cluster(broker)).await,
         ReportQuery::Settings => {
@@ -114,15 +117,16 @@ pub async fn conditions(
     stats: &RequestStats,
 ) -> Conditions {
     let mut conditions = conditions_for(broker, services, security, Some(stats), None).await;
-    conditions.0.extend(notices(broker, services).0);
+    conditions.0.extend(notices(broker, services, None).0);
     conditions
 }
 
-fn notices(broker: &Broker, services: &Services) -> Conditions {
+fn notices(broker: &Broker, services: &Services, user: Option<&RequestContext>) -> Conditions {
     // Only the planning broker has a status.
     let status = services.balancer().and_then(|it| it.latest_status());
     let mut notices = status.map(|it| balance_conditions(&it)).unwrap_or_default();
     warnings::add_own(&mut notices, broker, services);
+    dead_letters::check(broker, user, &mut notices);
     notices
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use crate::api::data::{LeaderOffsets, ask_leader_for_lag};
+use crate::api::share::{QueuePartition, measure_queues};
 use crate::api::{Api, Broker, On, RequestContext};
 use crate::coordinator::group::summary::{GroupOverview, overview};
 use crate::metadata::MetadataImage;
@@ -68,6 +69,8 @@ impl Api for ListGroupSummaries {
 struct Row {
     group: SummarizedGroup,
     offsets: Vec<Committed>,
+    /// Takes the place of the offsets in a share group.
+    queue: Vec<QueuePartition>,
 }
 
 struct Committed {
@@ -109,6 +112,7 @@ impl<'a> Filter<'a> {
         }
         let may_describe = self.cx.is_allowed(Operation::Describe, Resource::Group(&listed.id));
         topics.extend(summary.offsets.iter().map(|(topic, _)| Arc::clone(topic)));
+        topics.extend(summary.share_positions.values().map(|(topic, _)| Arc::clone(topic)));
         topics
             .retain(|topic| may_describe && self.cx.is_allowed(Operation::Describe, Resource::Topic(topic)));
         let reads_topic = wanted_topic.is_empty() || topics.contains(wanted_topic);
@@ -129,6 +133,10 @@ impl<'a> Filter<'a> {
                 },
             ));
         }
+        let mut queue = QueuePartition::all(&self.image, &listed.id, &summary.share_positions);
+        queue.retain(|it| {
+            topics.contains(&it.topic) && (wanted_topic.is_empty() || *it.topic == *wanted_topic)
+        });
         let mut group = SummarizedGroup { id: listed.id, ..SummarizedGroup::default() };
         if self.request.with_details {
             (group.kind, group.state) = (listed.kind.to_owned(), listed.state.to_owned());
@@ -138,11 +146,11 @@ impl<'a> Filter<'a> {
             let counted = topics.iter().filter(|name| wanted_topic.is_empty() || name[..] == *wanted_topic);
             let partitions: usize =
                 counted.filter_map(|name| self.image.topics().get(name)).map(|it| it.partitions.len()).sum();
-            group.uncommitted_partitions = partitions.saturating_sub(offsets.len()) as i32;
+            group.uncommitted_partitions = partitions.saturating_sub(offsets.len() + queue.len()) as i32;
             group.topic_count = topics.len() as i32;
             group.topics = topics.into_iter().take(TOPICS_MAX).collect();
         }
-        Some(Row { group, offsets })
+        Some(Row { group, offsets, queue })
     }
 }
 
@@ -154,9 +162,25 @@ struct PartitionEnd {
     timestamps: BTreeMap<Offset, Ms>,
 }
 
+/// The lag of a share group is its unsettled records, and the age of the oldest.
+async fn measure_queue_lag(broker: &Broker, rows: &mut [Row]) {
+    let partitions = rows.iter_mut().flat_map(|row| &mut row.queue).collect();
+    measure_queues(broker, partitions).await;
+    let now = broker.clock.now();
+    for Row { group, queue, .. } in rows {
+        if !queue.is_empty() && queue.iter().all(|it| it.status.is_known()) {
+            group.lag_records = queue.iter().map(|it| it.status.unsettled()).fold(0, i64::saturating_add);
+            let oldest =
+                queue.iter().try_fold(0, |most: Ms, it| Some(most.max(it.status.oldest_age_ms(now)?)));
+            group.lag_ms = oldest.unwrap_or(-1);
+        }
+    }
+}
+
 /// Sets the lag of `rows`. It stays unknown for a group with a partition whose leader does not respond, because a partial sum would
 /// look like progress.
 async fn measure_lag(broker: &Broker, rows: &mut [Row], with_time: bool) {
+    measure_queue_lag(broker, rows).await;
     let mut wanted = BTreeMap::<_, BTreeSet<Offset>>::new();
     for committed in rows.iter().flat_map(|row| &row.offsets).filter(|it| it.leader >= 0) {
         wanted
@@ -196,7 +220,7 @@ async fn measure_lag(broker: &Broker, rows: &mut [Row], with_time: bool) {
             Some(if first < 0 { 0 } else { now.saturating_sub(first).max(0) })
         }
     };
-    for Row { group, offsets } in rows.iter_mut().filter(|row| !row.offsets.is_empty()) {
+    for Row { group, offsets, .. } in rows.iter_mut().filter(|row| !row.offsets.is_empty()) {
         group.lag_records =
             offsets.iter().try_fold(0, |sum: i64, it| Some(sum.saturating_add(records(it)?))).unwrap_or(-1);
         group.lag_ms = offsets.iter().try_fold(0, |most: Ms, it| Some(most.max(age(it)?))).unwrap_or(-1);

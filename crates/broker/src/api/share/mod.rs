@@ -3,19 +3,26 @@
 
 mod acknowledge;
 mod acks;
+mod dead_letter_count;
 mod describe;
 mod fetch;
 mod fetch_response;
 mod heartbeat;
 mod offsets;
+mod partition_status;
+mod queue;
 mod state;
 
 pub use acknowledge::ShareAcknowledge;
+pub use dead_letter_count::{DeadLetterTopic, count_dead_letters};
 pub use describe::ShareGroupDescribe;
 pub use fetch::ShareFetch;
 pub use heartbeat::ShareGroupHeartbeat;
 pub(super) use offsets::delete_states;
 pub use offsets::{AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets};
+pub(crate) use partition_status::DescribeSharePartitions;
+pub(crate) use queue::DescribeQueue;
+pub use queue::{QueuePartition, measure_queues};
 pub use state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,

@@ -52,6 +52,17 @@ async fn positions_if_any(cx: &RequestContext, group: &Arc<str>) -> Result<Topic
     }
 }
 
+/// The positions of a group that the client may describe. As with OffsetFetch, a group that does not exist is no error.
+pub(super) async fn describable_positions(cx: &RequestContext, group: &Arc<str>) -> Result<Topics, ErrorCode> {
+    authorize(cx, Operation::Describe, group)?;
+    positions_if_any(cx, group).await
+}
+
+/// False for a topic that is left out where all of a group's positions are described.
+pub(super) fn may_describe(cx: &RequestContext, topic: &str) -> bool {
+    cx.is_allowed(Operation::Describe, Resource::Topic(topic))
+}
+
 /// Deletes everything that share coordinators keep of a group that is about to be deleted. A group that is no share group, or
 /// is not there, has nothing.
 ///
@@ -112,10 +123,9 @@ impl Api for DescribeShareGroupOffsets {
         let mut groups = Vec::with_capacity(request.groups.len());
         for asked in request.groups {
             let id = kept(&asked.group_id);
-            let known = match cx.check_room().and_then(|()| authorize(cx, Operation::Describe, &id)) {
+            let known = match cx.check_room() {
                 Err(error) => Err(error),
-                // That there is no such group is no error, as where OffsetFetch is asked.
-                Ok(()) => positions_if_any(cx, &id).await,
+                Ok(()) => describable_positions(cx, &id).await,
             };
             let answer = match known {
                 Ok(known) => {
@@ -152,9 +162,7 @@ async fn describe(
     let mut denied = Vec::new();
     let wanted: Vec<(StrBytes, TopicId, Vec<PartitionIndex>)> = match asked {
         None => {
-            let all = known
-                .iter()
-                .filter(|(_, (name, _))| cx.is_allowed(Operation::Describe, Resource::Topic(name)));
+            let all = known.iter().filter(|(_, (name, _))| may_describe(cx, name));
             all.map(|(&id, (name, indexes))| (text(name), id, indexes.iter().copied().collect())).collect()
         }
         Some(mut topics) => {

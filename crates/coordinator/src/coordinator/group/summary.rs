@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::command::{ListGroups, ListedGroup};
 use super::shard::{Soft, handle_list};
+use super::share::Topics;
 use super::state::{Group, GroupId, Hard};
 use crate::types::{CollectBTree, Offset, PartitionIndex, TopicName};
 
@@ -11,6 +12,8 @@ pub struct GroupSummary {
     pub group: ListedGroup,
     pub members: usize,
     pub offsets: Vec<(TopicName, Vec<(PartitionIndex, Offset)>)>,
+    /// The partitions in which a share group has a position.
+    pub share_positions: Topics,
 }
 
 pub(super) fn member_count(hard: &Hard, soft: &Soft, id: &GroupId) -> usize {
@@ -29,7 +32,11 @@ pub fn summarize(hard: &Hard, soft: &Soft) -> Vec<GroupSummary> {
         let offsets = topics.map(|(topic, partitions)| {
             (topic.clone(), partitions.iter().map(|(index, committed)| (*index, committed.offset)).collect())
         });
-        GroupSummary { members, offsets: offsets.collect(), group }
+        let share_positions = match hard.groups.get(&group.id) {
+            Some(Group::Share(share)) => share.states.initialized.clone(),
+            _ => Topics::new(),
+        };
+        GroupSummary { members, offsets: offsets.collect(), share_positions, group }
     };
     handle_list(hard, soft, &ListGroups { states: Vec::new(), types: Vec::new() })
         .into_iter()

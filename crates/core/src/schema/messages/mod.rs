@@ -73,6 +73,9 @@ pub mod describe_node_activity;
 pub mod describe_partition_activity;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]
+pub mod describe_queue;
+#[allow(unreachable_pub, dead_code)]
+#[doc(hidden)]
 pub mod explain_access;
 #[allow(unreachable_pub, dead_code)]
 #[doc(hidden)]

@@ -130,6 +130,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10028 => &messages::list_group_summaries::ListGroupSummariesRequest::LAYOUT,
         10029 => &messages::consumer_start::ConsumerStartRequest::LAYOUT,
         10031 => &messages::list_rejections::ListRejectionsRequest::LAYOUT,
+        10032 => &messages::describe_queue::DescribeQueueRequest::LAYOUT,
+        10033 => &messages::describe_queue::DescribeSharePartitionsRequest::LAYOUT,
         10040 => &messages::mirror::AlterMirrorRequest::LAYOUT,
         10041 => &messages::mirror::DescribeMirrorsRequest::LAYOUT,
         10042 => &messages::mirror::CheckMirrorSourceRequest::LAYOUT,

@@ -129,6 +129,8 @@ pub fn layout(api_key: i16) -> Option<&'static MessageLayout> {
         10028 => &messages::list_group_summaries::ListGroupSummariesResponse::LAYOUT,
         10029 => &messages::consumer_start::ConsumerStartResponse::LAYOUT,
         10031 => &messages::list_rejections::ListRejectionsResponse::LAYOUT,
+        10032 => &messages::describe_queue::DescribeQueueResponse::LAYOUT,
+        10033 => &messages::describe_queue::DescribeSharePartitionsResponse::LAYOUT,
         10040..=10045 | 10060 | 10061 | 10070 => &messages::mirror::MirrorResponse::LAYOUT,
         10050 => &messages::schema_registry::SchemaRegistryCallResponse::LAYOUT,
         10051 => &messages::schema_registry::SchemaLogResponse::LAYOUT,

@@ -5,6 +5,7 @@ mod controller;
 mod groups;
 mod mirrors;
 mod node;
+mod queues;
 mod quotas;
 mod replicas;
 mod requests;
@@ -29,6 +30,7 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
         #[cfg(feature = "schema-registry")]
         schemas::write(snapshot, out)?;
         groups::write(snapshot, out)?;
+        queues::write(snapshot, out)?;
         transactions::write(snapshot, out)?;
     }
     Ok(())

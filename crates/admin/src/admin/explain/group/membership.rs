@@ -1,7 +1,7 @@
 //! Findings about who is in the group, and whom it waits for.
 
 use super::partitions::GroupOffsets;
-use super::{Facts, STALL_MS, finding};
+use super::{Facts, STALL_MS, finding, queue};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::group_control::{AwaitedStep, GroupActivity, GroupControl};
 use crate::admin::groups::GroupType;
@@ -57,6 +57,7 @@ fn no_members(facts: &Facts, offsets: &GroupOffsets) -> Option<Finding> {
     }
     let mut evidence =
         vec![format!("The group is {}, and its lag is {}.", facts.group.state, offsets.total_lag())];
+    evidence.extend(queue::summary(facts));
     evidence.extend(facts.last_commit_age().map(|age| format!("Its last commit was {} ago.", duration(age))));
     if facts.is_self_assigned() {
         let cause = "The group has no members, but a client that assigns partitions itself commits to it.";

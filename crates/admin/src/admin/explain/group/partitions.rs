@@ -41,6 +41,8 @@ pub(super) struct PartitionOffsets {
     pub(super) committed: Option<i64>,
     /// The unacknowledged records of a share group. Its offset stays at the oldest of them.
     pub(super) share_lag: Option<i64>,
+    /// True until the group has committed or settled a record here.
+    pub(super) is_new: bool,
     pub(super) start: i64,
     pub(super) end: i64,
     pub(super) owner: Option<Member>,
@@ -108,12 +110,18 @@ pub(super) async fn load(client: &AdminClient, facts: &Facts) -> Result<GroupOff
         match start.clone().and_then(|start| Ok((start, end?))) {
             Ok((start, end)) => {
                 let position = committed.get(&partition);
-                let (committed, share_lag) =
+                let (mut committed, mut share_lag) =
                     (position.and_then(|it| it.offset), position.and_then(|it| it.lag));
+                let is_new = committed.is_none() && position.is_some_and(|it| it.error.is_none());
+                // The public protocol reports no position for a share group until it has settled a record.
+                let status = facts.share_status(&partition).filter(|it| it.has_started || it.unsettled() > 0);
+                if let Some(status) = status.filter(|_| committed.is_none()) {
+                    (committed, share_lag) = (Some(status.oldest_offset()), Some(status.unsettled()));
+                }
                 let owner = owners.get(&partition).map(|it| it.identity());
                 offsets
                     .partitions
-                    .insert(partition, PartitionOffsets { committed, share_lag, start, end, owner });
+                    .insert(partition, PartitionOffsets { committed, share_lag, is_new, start, end, owner });
             }
             Err(error) if error.code == ErrorCode::TopicAuthorizationFailed => {
                 offsets.unchecked.push(format!("{}-{}: {}.", partition.0, partition.1, error.code.name()))

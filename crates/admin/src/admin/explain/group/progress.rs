@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::partitions::{GroupOffsets, PartitionOffsets};
-use super::{Facts, STALL_MS, finding, transactions};
+use super::{Facts, STALL_MS, finding, queue, transactions};
 use crate::admin::activity::GroupQuery;
 use crate::admin::explain::reading::{self, Reading};
 use crate::admin::explain::{Finding, Severity, probe};
@@ -80,6 +80,7 @@ pub(super) async fn findings(
         is_consumed && it.next() < it.end && it.share_lag != Some(0)
     };
     let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect_btree();
+    findings.extend(queue::findings(facts, offsets, &mut behind));
     findings.extend(transactions::findings(client, facts, &mut behind).await?);
     findings.extend(rewinds(facts, &mut behind));
     if facts.group.state == "Stable" || is_self_assigned {
@@ -231,6 +232,9 @@ async fn stalls(
             untried.extend(outcome.evidence(partition, *offset).map(|line| (partition, format!(" {line}"))));
         }
     }
+    let is_halted = |it: &Progress| matches!(it, Progress::NotMoving | Progress::Unknown);
+    let locked = progress.extract_if(.., |partition, it| is_halted(it) && queue::is_locked(facts, partition));
+    let locked: Vec<&Partition> = locked.map(|(partition, _)| partition).collect();
     let (mut silent, mut stuck, mut unknown, mut moving) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let unmoved = format!(" It did not advance in {} s.", WATCH.as_secs());
     for (partition, it) in progress {
@@ -287,7 +291,8 @@ async fn stalls(
             "If the lag keeps growing, speed up the processing or add consumers.",
         ),
     ];
-    Ok(findings.into_iter().filter(|it| !it.evidence.is_empty()).collect())
+    let findings = findings.into_iter().filter(|it| !it.evidence.is_empty());
+    Ok(findings.chain(queue::lock_findings(facts, &locked)).collect())
 }
 
 fn not_moving_step(facts: &Facts) -> String {
@@ -362,7 +367,7 @@ mod tests {
 
     fn stall_ms(group: Group, commit_interval_ms: Option<Ms>) -> Ms {
         let activity = Some(GroupActivity { commit_interval_ms, ..GroupActivity::default() });
-        Facts { group, activity, now_ms: 0 }.commit_stall_ms()
+        Facts { group, activity, queue: None, now_ms: 0 }.commit_stall_ms()
     }
 
     #[test]

@@ -29,6 +29,8 @@ const SYMPTOMS: &[&str] = &[
     "OFFSETS_UNAVAILABLE",
     "COMMITS_REJECTED",
     "SHARE_STATE_LOST",
+    "RECORDS_HELD",
+    "RECORD_LOCK_LIMIT",
     "LAGGING",
     progress::UNKNOWN,
 ];

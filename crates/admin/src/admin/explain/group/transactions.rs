@@ -140,7 +140,11 @@ async fn open_transactions(
     behind: &mut Selection<'_>,
     owners: &mut Vec<Option<String>>,
 ) -> Result<Option<Finding>, AdminError> {
-    let partitions: Vec<Partition> = behind.keys().copied().cloned().collect();
+    // The leader knows whether a transaction holds a share group back, which depends on its share.isolation.level.
+    let is_unblocked = |partition: &Partition| {
+        facts.share_status(partition).is_some_and(|it| it.has_started && it.readable_end == it.log_end)
+    };
+    let partitions: Vec<Partition> = behind.keys().copied().filter(|it| !is_unblocked(it)).cloned().collect();
     let mut blocked = oldest_open(client, &partitions).await?;
     let distance = |partition: &Partition, first: &ProducerState| {
         behind.get(partition).map_or(-1, |it| first.current_txn_start_offset.saturating_sub(it.next()))

@@ -8,7 +8,7 @@ use super::failure::{Needs as _, Outcome, Resource};
 use super::form::Form;
 use super::text::{self, Url, named};
 use super::view::{Card, Cell, Facts, Notice, Page, Span, Table, Tone, row};
-use super::{Done, Reply, explain, groups as group_list};
+use super::{Done, Reply, explain, group_queue, groups as group_list};
 use crate::admin::activity::GroupQuery;
 use crate::admin::explain::mirror::held_group;
 use crate::admin::group_control::{self, GroupActivity};
@@ -45,7 +45,7 @@ impl LoadedGroup {
         let group = &self.group;
         let url = |path| Url::group(path, &group.id);
         let tabs = [
-            ("Offsets", "/group"),
+            (if group.group_type == GroupType::Share { "Queue" } else { "Offsets" }, "/group"),
             ("Members", "/group/members"),
             ("Rebalances", "/group/rebalances"),
             ("Explain", "/group/explain"),
@@ -99,6 +99,9 @@ async fn lag_times(cx: &Context, rows: &[(Partition, Position<'_>)]) -> BTreeMap
 pub(super) async fn offsets(cx: &Context) -> Outcome<Reply> {
     let loaded = LoadedGroup::load(cx).await?;
     let (group, mut page) = (&loaded.group, loaded.frame());
+    if group.group_type == GroupType::Share {
+        return Box::pin(group_queue::records(cx, group, page)).await;
+    }
     let positions = match promptly(Box::pin(group_offsets::positions(&cx.client, group))).await {
         Ok(positions) => positions,
         Err(error) => {

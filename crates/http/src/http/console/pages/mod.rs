@@ -12,6 +12,7 @@ mod explain;
 mod failure;
 mod form;
 mod group;
+mod group_queue;
 mod group_reset;
 mod groups;
 mod layout;
