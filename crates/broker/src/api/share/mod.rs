@@ -11,6 +11,7 @@ mod heartbeat;
 mod offsets;
 mod partition_status;
 mod queue;
+mod redeliver;
 mod state;
 
 pub use acknowledge::ShareAcknowledge;
@@ -23,6 +24,7 @@ pub use offsets::{AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShare
 pub(crate) use partition_status::DescribeSharePartitions;
 pub(crate) use queue::DescribeQueue;
 pub use queue::{QueuePartition, measure_queues};
+pub(super) use redeliver::RedeliverShareRecords;
 pub use state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
