@@ -186,7 +186,7 @@ def test_explain_names_the_member_that_holds_a_partition_at_its_limit(node, cli,
         held = worker.take()
         add_jobs(node, name, 7)
         assert len(held) == 100
-        cli.expect(("group", name), RECORD_LOCK_LIMIT="offsets 0 to 99.*holds back 7 records", RECORDS_HELD=f"worker.*holds 100 records of {name}-0")
+        cli.expect(("group", name), RECORD_LOCK_LIMIT="100 records in flight.*holds back 7 records", RECORDS_HELD=f"worker.*holds 100 records of {name}-0")
         worker.settle(held)
         worker.drain(7)
         cli.expect(("group", name), NO_PROBLEM_FOUND="0 records waiting")

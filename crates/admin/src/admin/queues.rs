@@ -45,7 +45,7 @@ impl DeadLetters {
 
     /// Why there is no count.
     pub fn note(&self) -> Option<String> {
-        let why = match self {
+        let why: &str = match self {
             DeadLetters::InTopic(_, Some(_)) => return None,
             DeadLetters::InTopic(name, None) => &format!("a leader of {name} does not respond"),
             DeadLetters::NoTopic => "the group has no dead-letter topic, so it discards them",

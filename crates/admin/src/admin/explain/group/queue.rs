@@ -144,11 +144,10 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         let Some(it) = facts.share_status(partition) else { continue };
         if is_at_lock_limit(it) {
             limited.push(format!(
-                "{} has delivered offsets {} to {}, of which {} are in flight. The limit holds back {}.",
+                "{} has {} in flight and {} awaiting their dead letters. The limit holds back {}.",
                 name(partition),
-                it.start,
-                it.end.saturating_sub(1),
-                it.acquired,
+                records(it.acquired),
+                it.awaiting_dead_letter,
                 records(it.deliverable())
             ));
         }
@@ -162,9 +161,9 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         finding(
             "RECORD_LOCK_LIMIT",
             Severity::Warning,
-            "Partitions are at share.partition.max.record.locks, and deliver no new record until their oldest is settled.",
+            "Partitions are at share.partition.max.record.locks, and deliver no new record until others are settled.",
             limited,
-            "Have the member that holds the oldest record settle it, or raise the group's share.partition.max.record.locks.",
+            "Have the members settle the records that they hold, or raise the group's share.partition.max.record.locks.",
         ),
         finding(
             "RECORDS_HELD",
