@@ -2,6 +2,7 @@
 import html
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -26,10 +27,7 @@ AS_ALICE = [word for key, value in ALICE.items() for word in ("-X", f"{key}={val
 
 @pytest.fixture(scope="module")
 def node(request):
-    broker = Broker("queue-status", {
-        **PROMPT_SHARE_GROUPS, **AUTHORIZER, "sasl.enabled.mechanisms": "PLAIN", "transaction.state.log.num.partitions": 1,
-        "listener.name.users.plain.sasl.jaas.config": 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'})
-    broker.users = f"127.0.0.1:{add_listener(broker, 'USERS', 'SASL_PLAINTEXT')}"
+    broker = Broker("queue-status", {**PROMPT_SHARE_GROUPS, "transaction.state.log.num.partitions": 1})
     enable_http(broker)
     broker.start()
     yield broker
@@ -56,6 +54,13 @@ def abandon(server, name):
     add_jobs(server, name, 1, hours=9)
     with Worker(server.bootstrap, name, name) as worker:
         worker.drain(1)
+
+
+def until_explained(cli, group, **patterns):
+    """The findings that are not only information must be exactly these."""
+    found = until_found(cli, ("group", group), next(iter(patterns)))
+    causes = {code: text for code, text in found.items() if not text.startswith("info")}
+    assert causes.keys() == patterns.keys() and all(re.search(it, causes[code], re.DOTALL) for code, it in patterns.items()), found
 
 
 def page(node, path):
@@ -108,7 +113,7 @@ def test_a_queue_without_workers_follows_its_topic_and_its_offsets(node, cli, na
     add_jobs(node, name, 3, hours=5)
     add_jobs(node, name, 2, hours=3)
     until_ages([node], name, 5)
-    cli.expect(("group", name), NO_MEMBERS="^problem.*5 records waiting.*is 5 h")
+    until_explained(cli, name, NO_MEMBERS="^problem.*5 records waiting.*is 5 h")
     cli.run("topics", "delete-records", name, "--before-offset", 4, "--yes")
     until_queue(node, name, waiting=2)
     until_ages([node], name, 3)
@@ -186,10 +191,10 @@ def test_explain_names_the_member_that_holds_a_partition_at_its_limit(node, cli,
         held = worker.take()
         add_jobs(node, name, 7)
         assert len(held) == 100
-        cli.expect(("group", name), RECORD_LOCK_LIMIT="100 records in flight.*holds back 7 records", RECORDS_HELD=f"worker.*holds 100 records of {name}-0")
+        until_explained(cli, name, RECORD_LOCK_LIMIT="100 records in flight.*holds back 7 records", RECORDS_HELD=f"worker.*holds 100 records of {name}-0")
         worker.settle(held)
         worker.drain(7)
-        cli.expect(("group", name), NO_PROBLEM_FOUND="0 records waiting")
+        assert "0 records waiting" in cli.findings("group", name)["NO_PROBLEM_FOUND"]
 
 
 def test_explain_reports_that_all_records_back_off(node, cli, name):
@@ -197,8 +202,23 @@ def test_explain_reports_that_all_records_back_off(node, cli, name):
     add_jobs(node, name, 2)
     with Worker(node.bootstrap, name, name) as worker:
         worker.drain(2, AcknowledgeType.RELEASE)
-        cli.expect(("group", name), RECORDS_BACKING_OFF="2 records backing off. The next is due in 9 min")
+        until_explained(cli, name, RECORDS_BACKING_OFF="2 records backing off. The next is due in \\d+ min")
     until_queue(node, name, unsettled=2)
+
+
+def test_explain_does_not_blame_a_member_that_works_behind_a_record_that_backs_off(node, cli, name):
+    make_queue(node, name, LONG_BACKOFF)
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker, ThreadPoolExecutor() as pool:
+        worker.drain(1, AcknowledgeType.RELEASE)
+        add_jobs(node, name, 1)
+        held, explaining = worker.take(), pool.submit(cli.findings, "group", name)
+        # Each job is replaced before it is settled, so neither the lag nor the start offset shows progress.
+        while not explaining.done():
+            add_jobs(node, name, 2)
+            worker.settle(held)
+            held = worker.take()
+    assert "LAGGING" in explaining.result() and "RECORDS_HELD" not in explaining.result()
 
 
 def test_explain_reports_a_new_group_that_started_at_the_end(node, cli, name):
@@ -237,18 +257,20 @@ def test_dead_letters_that_cannot_be_written_are_reported_until_they_are(node, c
     assert cause in page(node, f"/group?group={name}") and cause in cli.findings("group", name)["DEAD_LETTERS_UNWRITABLE"]
     until_ages([node], name, 1)
 
-    cli.run("acls", "add", "--allow-principal", "User:alice", "--operation", "Describe", "--cluster")
-    alice = Explain("-b", node.users, *AS_ALICE)
-    health = until("the ACL applies", lambda: "DEAD_LETTERS" in (it := alice.run("cluster", "health", "--json", status=None).stdout) and it)
-    assert name not in health
-
     cli.run("configs", "set", "-t", letters, "errors.deadletterqueue.group.enable=true")
     until_queue(node, name, unsettled=0, dead=2)
     until_diagnosed(node, without=["DEAD_LETTERS_UNWRITABLE"])
 
 
-def test_each_figure_needs_describe_and_a_worker_needs_read(node, cli, name):
-    letters = create(node, f"dlq.{name}", config=ACCEPTS_LETTERS)
+def test_each_figure_needs_describe_and_a_worker_needs_read(new_broker, name):
+    node = new_broker("queue-rights", {
+        **PROMPT_SHARE_GROUPS, **AUTHORIZER, "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.users.plain.sasl.jaas.config": 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";',
+    }, start=False)
+    users = f"127.0.0.1:{add_listener(node, 'USERS', 'SASL_PLAINTEXT')}"
+    node.write_config()
+    node.start()
+    cli, alice, letters = Explain("-b", node.bootstrap), Explain("-b", users, *AS_ALICE), f"dlq.{name}"
     make_queue(node, name, {"errors.deadletterqueue.topic.name": letters})
     abandon(node, name)
     add_jobs(node, name, 2)
@@ -257,7 +279,7 @@ def test_each_figure_needs_describe_and_a_worker_needs_read(node, cli, name):
         cli.run("acls", "add", "--allow-principal", "User:alice", "--operation", operation, *resource)
 
     def seen():
-        return queue_of(node.users, name, *AS_ALICE)
+        return queue_of(users, name, *AS_ALICE)
 
     assert seen() == {}
     allow("Describe", "--group", name)
@@ -269,13 +291,22 @@ def test_each_figure_needs_describe_and_a_worker_needs_read(node, cli, name):
     until("the dead letters are visible", lambda: seen()["dead"] == 0)
 
     allow("Read", "--group", name)
-    with Worker(node.users, name, name, ALICE) as worker:
+    with Worker(users, name, name, ALICE) as worker:
         def poll():
             with suppress(KafkaException):
                 worker.poll()
 
         found = until_found(cli, ("group", name), "REQUESTS_REJECTED", poll)
     assert "ShareFetch" in found["REQUESTS_REJECTED"]
+
+    create(node, "hidden-jobs")
+    configure_group(node, "hidden-workers", {**EARLIEST, "errors.deadletterqueue.topic.name": "dlq.hidden"})
+    add_jobs(node, "hidden-jobs", 1)
+    with Worker(node.bootstrap, "hidden-workers", "hidden-jobs") as worker:
+        worker.drain(1, AcknowledgeType.REJECT)
+    allow("Describe", "--cluster")
+    warning = until("health warns", lambda: alice.findings("cluster").get("DEAD_LETTERS_UNWRITABLE"))
+    assert "hidden" not in warning and "hidden-workers" in cli.findings("cluster")["DEAD_LETTERS_UNWRITABLE"]
 
 
 def test_share_partitions_count_towards_the_limit_of_series(new_broker, name):

@@ -324,6 +324,9 @@ async fn watch<'a>(
             let is_newer = |it: &&Partition| now.last_commits.get(*it) > before.last_commits.get(*it);
             recommitted.extend(partitions.keys().copied().filter(is_newer));
         }
+        for partition in Box::pin(queue::advanced(client, facts)).await? {
+            moved.extend(partitions.get_key_value(&partition).map(|(partition, _)| *partition));
+        }
         let committed = group_offsets::committed(client, &facts.group).await?;
         for (&partition, &before) in partitions {
             let Some(now) = committed.get(partition) else { continue };

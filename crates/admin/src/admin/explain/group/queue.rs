@@ -7,6 +7,7 @@ use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::Partition;
 use crate::admin::queues::{self, SharePartitionStatus};
 use crate::admin::text::{duration, option};
+use crate::admin::{AdminClient, AdminError};
 use crate::telemetry::text::counted;
 use ottla_core::health::Code;
 
@@ -125,6 +126,25 @@ fn backoff_text(partition: &Partition, it: &SharePartitionStatus) -> String {
         text += &format!(" That is the limit, and holds back {}.", records(it.deliverable()));
     }
     text
+}
+
+/// The partitions in which records have been settled since the first report. The lag can hide that: it grows with new records, and the
+/// start offset stays at one that backs off.
+pub(super) async fn advanced(client: &AdminClient, facts: &Facts) -> Result<Vec<Partition>, AdminError> {
+    if facts.queue.is_none() {
+        return Ok(Vec::new());
+    }
+    let settled = |it: &SharePartitionStatus| {
+        [it.available, it.acquired, it.backing_off, it.awaiting_dead_letter]
+            .into_iter()
+            .fold(it.end, i64::saturating_sub)
+    };
+    let now = queues::report(client, &facts.group.id).await?.into_iter().flat_map(|it| it.partitions);
+    let advanced = now.filter(|(partition, now)| {
+        let before = facts.share_status(partition).filter(|it| it.has_started && now.is_known());
+        before.is_some_and(|before| settled(now) > settled(before))
+    });
+    Ok(advanced.map(|(partition, _)| partition).collect())
 }
 
 /// True if members or the record-lock limit explain why the partition did not advance.
