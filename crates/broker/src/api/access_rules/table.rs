@@ -255,6 +255,8 @@ pub(super) const RULES: &[AccessRule] = &[
             check(Describe, Cluster, Next).when("health report"),
             check(ClusterAction, Cluster, Other("it says only whether a controller is active"))
                 .when("health report"),
+            check(Describe, Group, Omitted).when("names in warnings about dead letters and mirrors"),
+            check(Describe, Topic, Omitted).when("names in warnings about dead letters and mirrors"),
         ],
     ),
     rule(api::DescribeProducersRequest::KEY, &[check(Read, Topic, Each)]),
