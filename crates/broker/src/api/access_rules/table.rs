@@ -258,6 +258,8 @@ pub(super) const RULES: &[AccessRule] = &[
             check(Describe, Cluster, Next).when("health report"),
             check(ClusterAction, Cluster, Other("it says only whether a controller is active"))
                 .when("health report"),
+            check(Describe, Group, Omitted).when("names in warnings about dead letters and mirrors"),
+            check(Describe, Topic, Omitted).when("names in warnings about dead letters and mirrors"),
         ],
     ),
     rule(api::DescribeProducersRequest::KEY, &[check(Read, Topic, Each)]),
@@ -406,6 +408,11 @@ pub(super) const RULES: &[AccessRule] = &[
             check(DescribeConfigs, Cluster, Omitted).when("error messages of a group"),
         ],
     ),
+    rule(
+        messages::describe_queue::DescribeQueueRequest::KEY,
+        &[check(Describe, Group, Whole), check(Describe, Topic, Omitted)],
+    ),
+    nodes_only!(messages::describe_queue::DescribeSharePartitionsRequest),
     rule(
         messages::mirror::AlterMirrorRequest::KEY,
         &[
