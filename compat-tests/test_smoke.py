@@ -229,6 +229,14 @@ def test_a_share_group_redelivers_only_the_released_record(broker, cli, topic, n
     assert deliveries == [(b"accepted", 1), (b"released", 1), (b"released", 2)]
 
 
+def test_consume_accepts_only_the_records_that_it_prints(broker, cli, topic, name):
+    events = topic()
+    cli.run(f"configs set --group {name} share.auto.offset.reset=earliest")
+    until("the setting applies", lambda: "earliest" in cli.run(f"configs describe --group {name}"))
+    fill(broker, events, [b"first", b"second"])
+    assert [cli.run(f"consume {events} --share -g {name} -n 1") for _ in range(2)] == ["first\n", "second\n"]
+
+
 def test_a_streams_group_assigns_tasks_and_creates_its_changelog(broker, cli, topic, name):
     """Only Java has a client for streams groups, so the test sends the heartbeats itself."""
     source, changelog, epoch = topic(partitions=2), f"{name}-changelog", 0

@@ -4,15 +4,18 @@ use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
 use super::conversion::{self, DecodeArgs};
 use super::interrupt::{exit_soon_after_signal, interrupted};
 use super::output::Output;
 use super::{CommonArgs, Context, record_format, values};
-use crate::admin::AdminError;
 use crate::admin::consumer::{Consumer, ConsumerOptions, RecordSink, Start};
 use crate::admin::record::conversion::{Decoded, Decoder, RecordPart};
 use crate::admin::record::time::{parse_time, time_warning};
 use crate::admin::record::{StoredRecord, decoded_format};
+use crate::admin::{AdminError, share_reader};
 use crate::cli::Environment;
 use crate::env::Env;
 use crate::types::{PartitionIndex, TopicPartition};
@@ -40,6 +43,9 @@ pub(in crate::cli) struct ConsumeArgs {
     /// Join this consumer group, start at its committed offsets, and commit what is printed
     #[arg(short, long)]
     group: Option<String>,
+    /// Read as a member of the share group --group, and acknowledge what is printed
+    #[arg(long)]
+    share: bool,
     /// Start at the first record instead of waiting for new ones
     #[arg(long, group = "start")]
     from_beginning: bool,
@@ -90,7 +96,35 @@ pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ConsumeAr
     super::run(env, environment, &args.common, async |context| consume(context, args).await)
 }
 
+/// The group of `--share`. Fails for the options that only the group's own state and settings can decide.
+fn share_group(args: &ConsumeArgs) -> Result<Option<&str>, AdminError> {
+    let group = match args.group.as_deref() {
+        _ if !args.share => return Ok(None),
+        None => return Err(AdminError::Usage("--share needs --group".to_owned())),
+        Some(group) => group,
+    };
+    let start = format!(
+        "the group decides where its members start. Before it first joins, run `ottla configs set --group {group} \
+         share.auto.offset.reset=earliest`, and later `ottla groups reset-offsets`"
+    );
+    let isolation =
+        format!("run `ottla configs set --group {group} share.isolation.level=read_committed` instead");
+    let conflicts = [
+        (args.from_beginning, "--from-beginning", start.as_str()),
+        (args.since.is_some(), "--since", &start),
+        (args.read_committed, "--read-committed", &isolation),
+        (args.until_end, "--until-end", "a queue has no end, because records come back. Use --timeout-ms"),
+    ];
+    match conflicts.iter().find(|it| it.0) {
+        Some((_, option, why)) => {
+            Err(AdminError::Usage(format!("{option} cannot be used with --share: {why}")))
+        }
+        None => Ok(Some(group)),
+    }
+}
+
 async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminError> {
+    let share_group = share_group(args)?;
     if let Some(warning) = args.since.as_deref().and_then(|it| time_warning(it, context.env.clock.now())) {
         context.out.warn_once(&warning);
     }
@@ -121,9 +155,44 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
         decoder,
         ..ConsumerOptions::default()
     };
-    print_records(context, &options, LineFormat { fields: args.print.clone(), ..LineFormat::default() })
-        .await
-        .map(drop)
+    let format = LineFormat { fields: args.print.clone(), ..LineFormat::default() };
+    match share_group {
+        Some(group) => Box::pin(print_shared_records(context, group, &options, format)).await.map(drop),
+        None => print_records(context, &options, format).await.map(drop),
+    }
+}
+
+async fn print_shared_records(
+    context: &Context<'_>,
+    group: &str,
+    options: &ConsumerOptions,
+    format: LineFormat,
+) -> Result<u64, AdminError> {
+    let client = context.connect().await?;
+    let mut printer = RecordPrinter::new(context, options, format);
+    let interrupted = interrupted()?;
+    exit_soon_after_signal()?;
+    let stop = async {
+        tokio::select! {
+            biased;
+            () = interrupted => {}
+            () = stdout_closed() => {}
+        }
+    };
+    share_reader::read((context.env, &client), group, options, &mut printer, stop).await
+}
+
+/// Completes when the reader of a pipe has gone. Finding that out with the next write would cost a record a delivery attempt.
+async fn stdout_closed() {
+    // SAFETY: the command never closes or replaces its standard output.
+    let registered = unsafe { AsyncFd::register_with_interest(io::stdout(), Interest::ERROR) };
+    // A file cannot be watched.
+    if let Ok(stdout) = registered
+        && stdout.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 /// How a record is printed without `--json`.
@@ -157,10 +226,7 @@ pub(in crate::cli) async fn print_records(
     format: LineFormat,
 ) -> Result<u64, AdminError> {
     let client = context.connect().await?;
-    let stdout = BufWriter::with_capacity(64 << 10, io::stdout());
-    let decoder = options.decoder.as_deref();
-    let mut printer =
-        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format, decoder };
+    let mut printer = RecordPrinter::new(context, options, format);
     let mut consumer = Consumer::new(&client, options, &mut printer);
     let interrupted = interrupted()?;
     exit_soon_after_signal()?;
@@ -180,7 +246,13 @@ struct RecordPrinter<'a> {
     decoder: Option<&'a dyn Decoder>,
 }
 
-impl RecordPrinter<'_> {
+impl<'a> RecordPrinter<'a> {
+    fn new(context: &'a Context<'_>, options: &'a ConsumerOptions, format: LineFormat) -> RecordPrinter<'a> {
+        let (stdout, decoder) =
+            (BufWriter::with_capacity(64 << 10, io::stdout()), options.decoder.as_deref());
+        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format, decoder }
+    }
+
     /// Reports each part that cannot be decoded. It is printed as it is stored.
     fn decode(&self, partition: &TopicPartition, record: &StoredRecord<'_>) -> Option<[Decoded; 2]> {
         let decoded = self.decoder?.decode(&partition.topic, record);

@@ -45,6 +45,8 @@ pub mod runbooks;
 pub mod schemas;
 pub mod segment_scan;
 mod settings;
+pub mod share_consumer;
+pub mod share_reader;
 pub mod source_config;
 pub mod text;
 pub mod throttles;
