@@ -11,13 +11,16 @@ from typing import Any
 
 import pytest
 
-from rig import places
+from rig import places, queues
 from rig.admin import create_topics
+from rig.backup import Store
+from rig.broker import Broker
 from rig.bulk import BulkLoad, Workload, table
 from rig.cli import cli, command, replicas, result
 from rig.cluster import Cluster
 from rig.links import Links
 from rig.load import Load, check, fill
+from rig.mirroring import Site
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
@@ -225,6 +228,26 @@ def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unu
         cli(new, line)
     until("the broker has the last change", lambda: "guests" not in cli(old, "users groups").stdout)
     restart_as(released)
+
+
+def test_share_groups_are_copied_from_a_release_that_still_reads_the_result(
+        released: Path, new_broker: Callable[..., Broker], tmp_path: Path) -> None:
+    if version_of(released) < (0, 5):
+        pytest.skip("before 0.5.0, there are no mirrors or backups")
+    old, new = new_broker("queue-old", queues.FAST_SHARES, start=False), new_broker("queue-new", queues.FAST_SHARES)
+    old.program = released
+    old.start()
+    source, target, store = Site(old), Site(new), Store(tmp_path)
+    queues.check_source_without_initial_offsets(source, target, "jobs", store)
+    for line in (f"backup restore {store} --yes --rename jobs=by-old", f"backup create {store} --topics jobs"):
+        subprocess.run([released, *source.command(line)[1:]], capture_output=True, timeout=120, check=True)
+    assert sorted(source.values("by-old")) == sorted(source.values("jobs"))
+    assert store.restore(target, "--topics jobs --rename jobs=by-new")["restored"]["groups"] == []
+    new.stop()
+    new.program = released
+    new.start()
+    target.run("mirror delete jobs --yes")
+    queues.until_offset(target, "jobs", 5)
 
 
 def test_a_topic_policy_waits_for_the_upgrade_and_survives_a_rollback(released: Path, ends: Callable[[Cluster], Cluster]) -> None:

@@ -498,6 +498,8 @@ RPCS = [
     mirror_call("CheckMirrorSource", 10042, "patterns", lambda n: source_check(listed('"a"', n)), 100_000 - 17, "100000 JSON values"),
     mirror_call("CheckMirrorSource", 10042, "classes", lambda n: source_check(listed(r'"\\w"', n)), 2000, "2000 Unicode classes"),
     mirror_call("MirrorGroups", 10043, "names", lambda n: shards(f'{{"Describe":[{quoted_names(n)}]}}'), 10_000, "10000 groups"),
+    mirror_call("MirrorGroups", 10043, "share-groups",
+                lambda n: '{"ShareGroups":["m",1,[' + listed('["g",{"Describe":[]}]', n) + "]]}", 1000, "1000 share groups"),
     mirror_call("MirrorGroups", 10043, "topics",
                 lambda n: shards('{"Rewind":[' + listed(f'["{TOPIC_ID}",0]', n) + "]}"), 400_000 - 6, "400000 JSON arrays and objects"),
     mirror_call("MirrorGroups", 10043, "maps", lambda n: shards('{"Write":[["g",[0,[],' + GROUP_STATE + ",{" + by_topic('{"0":[0,0]}', n) + "}]]]}"),

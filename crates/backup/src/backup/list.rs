@@ -66,7 +66,7 @@ impl From<Manifest> for PointSummary {
             selection: manifest.selection,
             topics: manifest.topics.len(),
             partitions: manifest.topics.iter().map(|it| it.partitions.len()).sum(),
-            groups: manifest.groups.len(),
+            groups: manifest.groups.len() + manifest.share_groups.len(),
             acls: manifest.acls.map(|it| it.len()),
             quotas: manifest.quotas.map(|it| it.len()),
             added_bytes: manifest.added_bytes,

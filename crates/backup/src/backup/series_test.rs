@@ -174,6 +174,7 @@ impl Series {
             pages: index.pages(&topics).await.unwrap(),
             topics,
             groups: BTreeMap::new(),
+            share_groups: BTreeMap::new(),
             acls: None,
             user_groups: BTreeMap::new(),
             quotas: None,

@@ -122,13 +122,13 @@ impl MirrorContext {
     pub(crate) async fn call_broker(
         &self,
         broker: NodeId,
+        lane: &'static str,
         request: &MirrorGroupsRequest,
     ) -> Result<MirrorResponse, String> {
         if broker == self.node_id {
             return Ok((self.cluster.serve_groups)(request.clone()).await);
         }
-        let call =
-            self.cluster.brokers.call(broker, "mirror-groups", 0, request, deadline_in(request.timeout_ms));
+        let call = self.cluster.brokers.call(broker, lane, 0, request, deadline_in(request.timeout_ms));
         Box::pin(call).await.map_err(|error| error.to_string())
     }
 

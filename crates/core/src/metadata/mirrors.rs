@@ -13,6 +13,7 @@ use super::acls::Acl;
 use super::configs::{ConfigMap, ConfigResource, ResourceType};
 use super::deleted_topics::config_record;
 use super::{MetadataDelta, MetadataImage};
+use crate::config::Props;
 use crate::schema::metadata::{ConfigRecord, MetadataRecord};
 use crate::schema::mirror::{
     GroupLocation, Mirror, MirroredTopic, NameMatcher, SourceAccess, SourceAcl, from_json, to_json,
@@ -39,6 +40,8 @@ pub enum MirrorKey<'a> {
     Topic(TopicId),
     /// A [`GroupLocation`].
     Group(&'a str, &'a str),
+    /// Marks a share group that has followed the source. The value has the settings that were last copied.
+    ShareGroup(&'a str, &'a str),
     /// Marks the ACL with this id as copied.
     Acl(&'a str, Uuid),
     /// The end of the producer ids that were issued before the first mirror.
@@ -52,6 +55,7 @@ impl<'a> MirrorKey<'a> {
             MirrorKey::Source(mirror) => format!("source/{mirror}"),
             MirrorKey::Topic(id) => format!("topic/{id}"),
             MirrorKey::Group(mirror, group) => format!("group/{mirror}/{group}"),
+            MirrorKey::ShareGroup(mirror, group) => format!("share/{mirror}/{group}"),
             MirrorKey::Acl(mirror, id) => format!("acl/{mirror}/{}", uuid_to_base64(id)),
             MirrorKey::ProducerIds => "producers/".to_owned(),
         };
@@ -65,6 +69,7 @@ impl<'a> MirrorKey<'a> {
             ("source", None) => MirrorKey::Source(rest),
             ("topic", None) => MirrorKey::Topic(TopicId(uuid_from_base64(rest)?)),
             ("group", Some((mirror, group))) => MirrorKey::Group(mirror, group),
+            ("share", Some((mirror, group))) => MirrorKey::ShareGroup(mirror, group),
             ("acl", Some((mirror, id))) => MirrorKey::Acl(mirror, uuid_from_base64(id)?),
             ("producers", None) => MirrorKey::ProducerIds,
             _ => return None,
@@ -244,6 +249,19 @@ impl MetadataImage {
     #[doc(hidden)]
     pub fn group_location(&self, mirror: &str, group: &str) -> Option<GroupLocation> {
         location(self.configs.of(&MirrorKey::Group(mirror, group).resource()))
+    }
+
+    /// The mirror and the name of each share group that has followed a source.
+    #[doc(hidden)]
+    pub fn mirrored_share_groups(&self) -> Vec<(String, String)> {
+        let names = self.mirror_values("share/".to_owned()).filter_map(|(rest, _)| rest.split_once('/'));
+        names.map(|(mirror, group)| (mirror.to_owned(), group.to_owned())).collect()
+    }
+
+    /// The settings that were last copied, if the share group has followed the source of `mirror`.
+    #[doc(hidden)]
+    pub fn mirrored_share_group(&self, mirror: &str, group: &str) -> Option<Props> {
+        from_json(joined(self.configs.of(&MirrorKey::ShareGroup(mirror, group).resource())).as_bytes()).ok()
     }
 
     /// The producer ids below this one may have been issued both here and by a source.

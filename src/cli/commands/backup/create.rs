@@ -75,7 +75,7 @@ impl Created<'_> {
             time_ms: point.id.time,
             topic_count: point.topics.len(),
             partition_count: point.topics.iter().map(|it| it.partitions.len()).sum(),
-            group_count: point.groups.len(),
+            group_count: point.groups.len() + point.share_groups.len(),
             added_bytes: point.added_bytes,
             lost_offsets: point.gaps.iter().filter(|it| it.is_loss).map(|it| it.to.abs_diff(it.from)).sum(),
             gaps: &point.gaps,

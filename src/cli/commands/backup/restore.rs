@@ -129,6 +129,12 @@ pub(super) async fn run(cx: &Context<'_>, args: &RestoreArgs) -> Result<(), Admi
         cx.out.set_failed();
         cx.out.note(&format!("ottla: The offsets of group {group} are not restored: {why}"));
     }
+    for (group, why) in &report.skipped_settings {
+        cx.out.set_failed();
+        cx.out.note(&format!(
+            "ottla: Settings of share group {group} are not restored: {why}. Set them with `ottla configs set --group`"
+        ));
+    }
     for (group, why) in &report.unchanged_groups {
         cx.out.warn_once(&format!("Group {group} keeps its offsets: {why}"));
     }

@@ -10,8 +10,9 @@ use super::verify::report::is_denial;
 use super::{Finding, FindingKind, SwitchRequest};
 use crate::admin::groups::{self, Group, GroupType};
 use crate::admin::items::{ItemResult, Partition};
+use crate::admin::requests::ShareOffsets;
 use crate::admin::topics::{self, LATEST};
-use crate::admin::{AdminClient, AdminError, group_offsets};
+use crate::admin::{AdminClient, AdminError, CoordinatorKind, Target, group_offsets};
 use crate::types::Offset;
 
 /// The planned truncation of each topic.
@@ -82,6 +83,7 @@ impl ShareRewind<'_> {
             }
             positions => positions?,
         };
+        let unreported = self.initial_offsets(id).await.unwrap_or_default();
         for (partition, position) in positions {
             let Some(&point) = points.get(&partition) else { continue };
             if let Some(error) = position.error {
@@ -94,11 +96,13 @@ impl ShareRewind<'_> {
                 );
                 let finding = Finding::new(FindingKind::GroupOffset, Some(topic), message);
                 self.findings.push(Finding { group: Some(id.clone()), partition: Some(*index), ..finding });
-            } else if let Some(start) = position.offset {
+            } else if let Some(start) =
+                position.offset.or_else(|| unreported.topics.get(topic)?.starts.get(index).copied())
+            {
                 // A lower start is set again, because records above the truncation point may be acknowledged.
                 starts.insert(partition, start.min(point));
             } else {
-                // Brokers report no start offset before the first acknowledgement.
+                // Release 0.5.0 reports no start offset before the first acknowledgement.
                 self.warnings.push(format!(
                     "Share group {id} reports no start offset for {topic}-{index}, and is not rewound. If it started above offset \
                      {point}, run `ottla groups reset-offsets {id} --topic {topic}:{index} --to-offset {point}`"
@@ -111,6 +115,13 @@ impl ShareRewind<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Unlike the committed offsets, these include the partitions that have no acknowledgement yet.
+    async fn initial_offsets(&self, id: &str) -> Result<ShareOffsets, AdminError> {
+        let coordinator = Target::Broker(self.client.coordinator(CoordinatorKind::Group, id).await?);
+        let request = ShareOffsets::request(&[id.to_owned()]);
+        ShareOffsets::of(&self.client.call(coordinator, ShareOffsets::VERSIONS, &request).await?, id)
     }
 
     fn fail(&mut self, group: Option<&str>, kind: FindingKind, error: &AdminError) {

@@ -7,6 +7,7 @@ pub mod end_gap;
 mod groups;
 mod metadata;
 mod partitions;
+mod share_groups;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ pub use self::metadata::{ListedTopic, Listing, OPERATIONS_NOT_REPORTED, is_topic
 pub use self::partitions::{
     FetchLimits, Fetched, ListedOffsets, OffsetQuery, RequestedPartition, by_topic, fetch, list_offsets,
 };
+pub use self::share_groups::{ShareOffsets, ShareTopic, share_settings};
 use super::AdminError;
 use super::configs::ConfigKind;
 use crate::schema::api::describe_configs_request::DescribeConfigsResource;

@@ -1,11 +1,12 @@
 //! Reads the state of the cluster that a point will have. The order of the requests is what makes the point consistent.
 
-use super::groups::{self, GroupOffsets};
+use super::groups::{self, GroupOffsets, KnownGroups};
 use super::layout::Layout;
 use super::pending_commits;
 use super::requests::{LedPartition, OffsetQuery, offsets};
 use super::selection::TopicSelection;
 use super::settings::{self, Topic};
+use super::share_groups::{self, ShareGroups};
 use super::stream::Bounds;
 use crate::admin::AdminClient;
 use crate::backup::format::Quota;
@@ -23,6 +24,7 @@ pub(super) struct Cut {
     /// Ordered by topic and index.
     pub(super) partitions: Vec<CutPartition>,
     pub(super) groups: GroupOffsets,
+    pub(super) share_groups: ShareGroups,
     pub(super) acls: Option<Vec<SourceAcl>>,
     pub(super) user_groups: UserGroups,
     pub(super) quotas: Option<Vec<Quota>>,
@@ -41,7 +43,7 @@ impl Cut {
     pub(super) async fn take(
         client: &AdminClient,
         selection: &TopicSelection,
-        known_groups: &[String],
+        known_groups: &KnownGroups,
     ) -> Result<Cut, BackupError> {
         let (began, mut warnings) = (client.now(), Vec::new());
         let layout = Layout::read(client, selection).await?;
@@ -60,7 +62,8 @@ impl Cut {
         // An application purges up to its committed offsets, so offsets that are read later are not below these.
         let starts = offsets(client, &led, OffsetQuery::LogStart).await?;
         // What a group has consumed, and the output that it has committed with its offsets, is below the ends that are read later.
-        let mut groups = groups::read(client, &layout, known_groups, &mut warnings).await?;
+        let (mut groups, mut share_groups) =
+            groups::read(client, &layout, known_groups, &mut warnings).await?;
         warnings.extend(pending_commits::wait(client, &layout, &led).await?);
         let first_ends = offsets(client, &led, OffsetQuery::LogEnd).await?;
         let ends = second_ends(client, &led).await?;
@@ -75,11 +78,24 @@ impl Cut {
             it.bounds = Bounds { start: starts[at], first_end: first_ends[at], end: ends[at], ..it.bounds };
         }
         if WriteBug::BackupReadsOffsetsLast.is_planted() {
-            groups = groups::read(client, &layout, known_groups, &mut Vec::new()).await?;
+            groups = groups::read(client, &layout, known_groups, &mut Vec::new()).await?.0;
         } else {
             groups::limit_to(&mut groups, |topic, index| end_of(&partitions, topic, index));
         }
-        Ok(Cut { began, time, layout, topics, partitions, groups, acls, user_groups, quotas, warnings })
+        share_groups::limit_to(&mut share_groups, |topic, index| end_of(&partitions, topic, index));
+        Ok(Cut {
+            began,
+            time,
+            layout,
+            topics,
+            partitions,
+            groups,
+            share_groups,
+            acls,
+            user_groups,
+            quotas,
+            warnings,
+        })
     }
 
     /// Fetches name their topics, so their records belong to this cut only if the topics still have the same ids.

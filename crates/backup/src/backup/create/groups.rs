@@ -6,8 +6,9 @@ use futures_util::future::try_join_all;
 
 use super::layout::Layout;
 use super::requests::{call, in_time, kafka_error};
+use super::share_groups::{self, ShareGroups};
 use crate::admin::items::has_code;
-use crate::admin::requests::{OffsetFetch, listed_groups};
+use crate::admin::requests::{ListedGroup, OffsetFetch, listed_groups};
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::backup::BackupError;
 use crate::backup::format::GroupOffset;
@@ -27,23 +28,33 @@ struct Found {
     denied: BTreeSet<String>,
 }
 
-/// The offsets on the topics of `layout`. `known` has the groups of the previous point.
+/// The groups of the previous point.
+#[derive(Default)]
+pub(super) struct KnownGroups {
+    pub(super) consumer: Vec<String>,
+    pub(super) share: Vec<String>,
+}
+
+/// The offsets on the topics of `layout`.
 pub(super) async fn read(
     client: &AdminClient,
     layout: &Layout,
-    known: &[String],
+    known: &KnownGroups,
     warnings: &mut Vec<String>,
-) -> Result<GroupOffsets, BackupError> {
+) -> Result<(GroupOffsets, ShareGroups), BackupError> {
     // ListGroups omits the groups of an offline or moving coordinator without an error.
     layout.partitions(CONSUMER_OFFSETS)?;
     let (mut lists, mut all) = (Vec::new(), Found::default());
     for broker in &layout.brokers {
         lists.push(list(client, *broker));
     }
-    let mut coordinators: BTreeMap<String, NodeId> = BTreeMap::new();
-    coordinators.extend(try_join_all(lists).await?.into_iter().flatten());
-    for group in known {
-        if !coordinators.contains_key(group) {
+    let (mut coordinators, mut share_coordinators) = (BTreeMap::new(), BTreeMap::new());
+    for (group, broker) in try_join_all(lists).await?.into_iter().flatten() {
+        let of_its_type = if group.is_share { &mut share_coordinators } else { &mut coordinators };
+        of_its_type.insert(group.name, broker);
+    }
+    for group in &known.consumer {
+        if !coordinators.contains_key(group) && !share_coordinators.contains_key(group) {
             let found = in_time(Target::Any, client.coordinator(CoordinatorKind::Group, group)).await;
             if has_code(&found, ErrorCode::GroupAuthorizationFailed) {
                 all.denied.insert(group.clone());
@@ -69,19 +80,20 @@ pub(super) async fn read(
             "The point lacks the offsets of {count}, such as {first}: the user needs Describe on them."
         ));
     }
-    Ok(all.offsets)
+    let shares =
+        Box::pin(share_groups::read(client, layout, share_coordinators, &known.share, warnings)).await?;
+    Ok((all.offsets, shares))
 }
 
-fn printable(group: &str) -> String {
+pub(super) fn printable(group: &str) -> String {
     escaped(&shortened(group, 200)).into_owned()
 }
 
-/// Share groups have no committed offsets.
-async fn list(client: &AdminClient, broker: NodeId) -> Result<Vec<(String, NodeId)>, AdminError> {
+async fn list(client: &AdminClient, broker: NodeId) -> Result<Vec<(ListedGroup, NodeId)>, AdminError> {
     let response = call(client, Target::Broker(broker), 0..=5, &ListGroupsRequest::default()).await?;
     let groups = listed_groups(response)
         .map_err(|it| KafkaError::new(it.code, format!("ListGroups failed at broker {broker}")))?;
-    Ok(groups.into_iter().filter(|it| !it.is_share).map(|it| (it.name, broker)).collect())
+    Ok(groups.into_iter().map(|it| (it, broker)).collect())
 }
 
 /// The offset of a transaction that is still pending is not read, so the group repeats those records.

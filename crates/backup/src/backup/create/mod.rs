@@ -18,6 +18,7 @@ mod requests;
 mod run;
 mod selection;
 mod settings;
+mod share_groups;
 mod stream;
 mod transactions;
 mod uploads;

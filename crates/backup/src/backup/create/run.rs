@@ -9,6 +9,7 @@ use super::CreateOptions;
 use super::cut::Cut;
 use super::erasure;
 use super::failures::FailureLimit;
+use super::groups::KnownGroups;
 use super::owner::Owner;
 use super::pacing::Pacing;
 use super::parent::{self, Anchor, Parent};
@@ -38,7 +39,7 @@ pub(super) struct Run<'a> {
     id: RunId,
     rng: Rng,
     owner: Option<Owner>,
-    known_groups: Vec<String>,
+    known_groups: KnownGroups,
     is_new_series: bool,
     anchor: Option<Anchor>,
     /// The time of the newest manifest of the series.
@@ -65,7 +66,7 @@ impl<'a> Run<'a> {
         let mut rng = store.env().seeds.rng();
         let id = RunId { began: client.now(), random: rng.below(1 << 53) };
         let anchor = parent.manifest.as_ref().filter(|_| parent.has_usable_index).map(Anchor::of);
-        let (mut streams, mut pages, mut known_groups) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut streams, mut pages, mut known_groups) = (Vec::new(), Vec::new(), KnownGroups::default());
         if let Some(manifest) = parent.manifest {
             for topic in manifest.topics {
                 for (point, index) in topic.partitions.into_iter().zip(0..) {
@@ -80,7 +81,8 @@ impl<'a> Run<'a> {
                 }
             }
             pages.extend(manifest.pages.into_iter().filter(|_| parent.has_usable_index));
-            known_groups.extend(manifest.groups.into_keys());
+            known_groups.consumer.extend(manifest.groups.into_keys());
+            known_groups.share.extend(manifest.share_groups.into_keys());
         }
         let (uploads, pacing) =
             (Uploads::new(store, id, pages, options.object_bytes), Pacing::new(options.throttle));
@@ -328,6 +330,7 @@ impl<'a> Run<'a> {
             selection: self.selection.filter.clone(),
             topics,
             groups: cut.groups.clone(),
+            share_groups: cut.share_groups.clone(),
             acls: cut.acls.clone(),
             user_groups: cut.user_groups.clone(),
             quotas: cut.quotas.clone(),

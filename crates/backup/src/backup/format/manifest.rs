@@ -43,6 +43,9 @@ pub struct Manifest {
     pub topics: Vec<TopicPoint>,
     /// The offsets on `topics`, by group, topic and partition.
     pub groups: BTreeMap<String, BTreeMap<String, BTreeMap<PartitionIndex, GroupOffset>>>,
+    /// The share groups that read `topics`. Release 0.5.0 omits and ignores them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub share_groups: BTreeMap<String, ShareGroup>,
     /// `None` if the user may not describe them.
     pub acls: Option<Vec<SourceAcl>>,
     /// The lists of users in groups, which are read with `acls`. Release 0.5.0 omits them.
@@ -146,6 +149,16 @@ pub struct GroupOffset {
     pub offset: Offset,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShareGroup {
+    /// The start offsets by topic and partition. A partition that is missing from its topic starts at its first record.
+    pub offsets: BTreeMap<String, BTreeMap<PartitionIndex, Offset>>,
+    /// The group's own `share.*` and `errors.deadletterqueue.*` settings.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

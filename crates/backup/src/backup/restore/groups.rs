@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 
 use super::cluster::retrying;
 use super::logs::Topic;
+use super::share_groups::{self, Subscriptions};
 use super::{PlannedTopic, RestorePlan, RestoreReport, TopicStatus};
 use crate::admin::requests::listed_groups;
 use crate::admin::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
@@ -27,7 +28,13 @@ const CONCURRENT_GROUPS: usize = 16;
 /// A group's offsets on each restored topic.
 type Offsets<'a> = Vec<(Topic<'a>, &'a BTreeMap<PartitionIndex, GroupOffset>)>;
 
-enum Outcome {
+/// The points of different selections may have one name for both types of group.
+enum Stored<'a> {
+    Consumer(Offsets<'a>),
+    Share(Subscriptions<'a>),
+}
+
+pub(super) enum Outcome {
     Set,
     Unchanged,
     HeldByMirror,
@@ -41,7 +48,38 @@ enum Outcome {
 /// The groups that have offsets on `topics`.
 pub(super) fn names(topics: &[PlannedTopic]) -> Vec<String> {
     let topics: Vec<_> = topics.iter().map(|planned| Topic { planned, id: TopicId::NIL }).collect();
-    by_group(&topics).into_keys().map(str::to_owned).collect()
+    let names: BTreeSet<_> = stored_groups(&topics).iter().map(|it| it.0).collect_btree();
+    names.into_iter().map(str::to_owned).collect()
+}
+
+fn stored_groups<'a>(topics: &[Topic<'a>]) -> Vec<(&'a str, Stored<'a>)> {
+    let consumer = by_group(topics).into_iter().map(|(name, it)| (name, Stored::Consumer(it)));
+    let share = share_groups::by_group(topics).into_iter().map(|(name, it)| (name, Stored::Share(it)));
+    consumer.chain(share).collect()
+}
+
+impl Stored<'_> {
+    fn is_renamed(&self) -> bool {
+        let is_renamed = |it: &Topic<'_>| it.planned.name != it.planned.source;
+        match self {
+            Stored::Consumer(offsets) => offsets.iter().all(|it| is_renamed(&it.0)),
+            Stored::Share(subscriptions) => subscriptions.iter().all(|it| is_renamed(&it.0)),
+        }
+    }
+
+    async fn set_missing(
+        &self,
+        client: &AdminClient,
+        group: &str,
+        is_reset: bool,
+    ) -> Result<Outcome, AdminError> {
+        match self {
+            Stored::Consumer(offsets) => set_missing(client, group, offsets, is_reset).await,
+            Stored::Share(subscriptions) => {
+                share_groups::set_missing(client, group, subscriptions, is_reset).await
+            }
+        }
+    }
 }
 
 fn by_group<'a>(topics: &[Topic<'a>]) -> BTreeMap<&'a str, Offsets<'a>> {
@@ -70,19 +108,28 @@ pub(super) async fn restore(
     report: &mut RestoreReport,
     only_skipped: bool,
 ) -> Result<(), BackupError> {
-    let mut groups = Vec::from_iter(by_group(topics));
+    let mut groups = stored_groups(topics);
     groups.retain(|(group, _)| plan.groups.binary_search_by(|it| it.as_str().cmp(group)).is_ok());
     groups.retain(|(group, _)| !only_skipped || report.skipped_groups.remove(*group).is_some());
     for part in groups.chunks(CONCURRENT_GROUPS) {
         let mut calls = Vec::new();
         for (group, offsets) in part {
             let is_reset = plan.reset_groups.contains(*group);
-            calls.push(retrying(client, move || set_missing(client, group, offsets, is_reset)));
+            calls.push(retrying(client, move || offsets.set_missing(client, group, is_reset)));
         }
         for ((group, offsets), outcome) in part.iter().zip(join_all(calls).await) {
             let remedy = "run the same command with --reset-group and its name";
             // The group goes on with the original topics, as during a drill.
-            let is_copy = offsets.iter().all(|(it, _)| it.planned.name != it.planned.source);
+            let is_copy = offsets.is_renamed();
+            if let (Stored::Share(subscriptions), Ok(Outcome::Set | Outcome::Unchanged)) = (offsets, &outcome)
+            {
+                let settings = share_groups::settings(plan, subscriptions);
+                let set = Box::pin(share_groups::set_settings(client, group, &settings)).await;
+                let rejected = set.unwrap_or_else(|error| vec![error.to_string()]);
+                report
+                    .skipped_settings
+                    .extend((!rejected.is_empty()).then(|| ((*group).to_owned(), rejected.join("; "))));
+            }
             let (is_failure, why) = match outcome {
                 Ok(Outcome::Unchanged) => continue,
                 Ok(Outcome::Set) => {
@@ -98,7 +145,9 @@ pub(super) async fn restore(
                         "it has committed {example}. If it has skipped records, stop its members and {remedy}"
                     ),
                 ),
-                Err(AdminError::Kafka(error)) if error.code == ErrorCode::UnknownMemberId => {
+                Err(AdminError::Kafka(error))
+                    if matches!(error.code, ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) =>
+                {
                     if is_copy && !plan.reset_groups.contains(*group) {
                         (false, "it has members, and its topics are restored under other names".to_owned())
                     } else {

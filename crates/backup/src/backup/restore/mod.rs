@@ -11,6 +11,7 @@ mod pass;
 mod plan;
 mod run;
 mod settings;
+mod share_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -110,6 +111,8 @@ pub struct RestoreReport {
     pub skipped_groups: BTreeMap<String, String>,
     /// The same for the groups that need not have lost their position, so the restore does not fail.
     pub unchanged_groups: BTreeMap<String, String>,
+    /// The reason, by share group, for settings that were not set.
+    pub skipped_settings: BTreeMap<String, String>,
     pub acls: usize,
     pub memberships: usize,
     pub quotas: usize,

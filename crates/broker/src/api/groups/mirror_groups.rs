@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use crate::api::auto_create::auto_create;
+use crate::api::share::{SHARE_CALLS_MAX, serve_mirror};
 use crate::api::{Api, On, RequestContext, large_json};
 use crate::coordinator::group::mirror;
 use crate::coordinator::group::mirror::rpc::{GroupsCall, GroupsResult, ShardCall};
@@ -40,6 +41,17 @@ impl Api for MirrorGroups {
                 Ok(GroupsCall::Bounds(topics)) => {
                     let replicas = Arc::clone(&cx.broker.replicas);
                     cx.broker.tasks.run_blocking(move || bounds(&replicas, &topics)).await.unwrap_or_default()
+                }
+                Ok(GroupsCall::ShareGroups { mirror, sender, calls }) => {
+                    if calls.len() > SHARE_CALLS_MAX {
+                        let why = format!("A request names at most {SHARE_CALLS_MAX} share groups.");
+                        return MirrorResponse::error(ErrorCode::InvalidRequest, &why);
+                    }
+                    if cx.broker.image().mirror_coordinator(&mirror) == Some(sender) {
+                        Box::pin(serve_mirror(cx, calls)).await
+                    } else {
+                        GroupsResult::failed(format!("broker {sender} does not coordinate the mirror"))
+                    }
                 }
                 Ok(GroupsCall::Shards { mirror, sender, calls }) => {
                     if let Some(shard) = repeated_shard(&calls) {

@@ -7,6 +7,7 @@ mod describe;
 mod fetch;
 mod fetch_response;
 mod heartbeat;
+mod mirrored;
 mod offsets;
 mod state;
 
@@ -14,6 +15,7 @@ pub use acknowledge::ShareAcknowledge;
 pub use describe::ShareGroupDescribe;
 pub use fetch::ShareFetch;
 pub use heartbeat::ShareGroupHeartbeat;
+pub(super) use mirrored::{SHARE_CALLS_MAX, serve_mirror};
 pub(super) use offsets::delete_states;
 pub use offsets::{AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets};
 pub use state::{

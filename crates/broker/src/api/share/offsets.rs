@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
 
+use super::mirrored::OriginsReport;
 use super::{ask, error_text, kept, make_state_topic, message, share_groups_enabled, text};
 use crate::api::groups::access::{check_group, check_topic};
 use crate::api::{Api, On, RequestContext};
@@ -119,8 +120,9 @@ impl Api for DescribeShareGroupOffsets {
             };
             let answer = match known {
                 Ok(known) => {
-                    let topics = describe(cx, &id, &known, asked.topics).await;
-                    Group { group_id: asked.group_id, topics, ..Group::default() }
+                    let mut origins = OriginsReport::new(&cx.broker.image(), &id);
+                    let topics = describe(cx, &id, &known, asked.topics, &mut origins).await;
+                    Group { group_id: asked.group_id, topics, error_message: origins.into_message(cx), ..Group::default() }
                 }
                 Err(error) => Group {
                     group_id: asked.group_id,
@@ -146,6 +148,7 @@ async fn describe(
     group: &Arc<str>,
     known: &Topics,
     asked: Option<Vec<AskedTopic>>,
+    origins: &mut OriginsReport,
 ) -> Vec<AnsweredTopic> {
     let image = cx.broker.image();
     // All there is, or what is asked for.
@@ -177,6 +180,9 @@ async fn describe(
     let summaries = cx.broker.share.states().summarize(Arc::clone(group), asked).await;
     let summaries: BTreeMap<_, _> =
         summaries.into_iter().map(|(id, index, summary)| ((id, index), summary)).collect_btree();
+    for (partition, summary) in &summaries {
+        summary.iter().for_each(|it| origins.add(&image, *partition, it));
+    }
     let mut topics = Vec::with_capacity(wanted.len());
     for (topic_name, id, indexes) in wanted {
         let partitions = indexes.into_iter().map(|index| {

@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::coordinator::group::mirror::rpc::{GroupsCall, GroupsResult, ShardCall};
+use crate::coordinator::group::mirror::rpc::{
+    GroupsCall, GroupsResult, LocalShareGroup, ShardCall, ShareCall,
+};
 use crate::coordinator::routing::{CONSUMER_OFFSETS, partition_of};
 use crate::metadata::MetadataImage;
 use crate::mirror::context::MirrorContext;
@@ -30,9 +32,15 @@ impl LocalBrokers<'_> {
         if !self.image.brokers().unfenced().any(|it| it.id == broker) {
             return GroupsResult::failed("a partition has no leader".to_owned());
         }
+        // A broker serves the requests of one connection in turn.
+        let lane = if matches!(call, GroupsCall::ShareGroups { .. }) {
+            "mirror-share-groups"
+        } else {
+            "mirror-groups"
+        };
         let request = MirrorGroupsRequest::new(&call, TIMEOUT_MS.into());
         let limit = Duration::from_millis(TIMEOUT_MS.into());
-        let result = match timeout(limit, self.context.call_broker(broker, &request)).await {
+        let result = match timeout(limit, self.context.call_broker(broker, lane, &request)).await {
             Ok(Ok(response)) => response.result().map_err(|(_, why)| why),
             Ok(Err(why)) => Err(why),
             Err(_) => Err(format!("no response within {TIMEOUT_MS} ms")),
@@ -95,6 +103,30 @@ impl LocalBrokers<'_> {
             result = result.merge(self.call_shards(calls).await);
         }
         result
+    }
+
+    /// Returns the described groups, and the reason for each call that failed.
+    pub(super) async fn call_share_groups(
+        &self,
+        calls: Vec<(String, ShareCall)>,
+    ) -> (BTreeMap<String, LocalShareGroup>, BTreeMap<String, String>) {
+        let (mut failed, mut by_leader) = (BTreeSet::new(), BTreeMap::<NodeId, Vec<_>>::new());
+        for (name, call) in calls {
+            let partition = self.image.topics().partition(CONSUMER_OFFSETS, self.shard_of(&name));
+            failed.insert(name.clone());
+            by_leader.entry(partition.map_or(-1, |it| it.leader)).or_default().push((name, call));
+        }
+        let sender = self.context.node_id;
+        let call = |(leader, calls)| {
+            (leader, GroupsCall::ShareGroups { mirror: self.mirror.to_owned(), sender, calls })
+        };
+        let mut result = self.call_all(by_leader.into_iter().map(call).collect()).await;
+        result.names.iter().for_each(|name| _ = failed.remove(name));
+        let unavailable = format!("its coordinator is not available: {}", result.error.unwrap_or_default());
+        for name in failed {
+            result.rejected.entry(name).or_insert_with(|| unavailable.clone());
+        }
+        (result.share_groups, result.rejected)
     }
 
     pub(super) async fn bounds(&self, topics: BTreeSet<TopicId>) -> GroupsResult {

@@ -7,6 +7,7 @@ mod copy_back;
 mod history;
 mod plan;
 mod round;
+mod share;
 mod source_groups;
 mod source_topics;
 
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +23,7 @@ use self::brokers::LocalBrokers;
 use self::history::GroupHistory;
 use self::plan::AgreedOffsets;
 use self::round::{GroupOutcome, Outcomes, Round};
+use self::share::{ShareListing, ShareSync};
 use self::source_groups::{Listing, SOURCE_TIMEOUT, SourceReader};
 use super::context::MirrorContext;
 use super::source::{self, in_time, printable};
@@ -31,8 +34,8 @@ use crate::coordinator::group::mirror::rpc::{GroupsCall, ShardCall};
 use crate::coordinator::routing::CONSUMER_OFFSETS;
 use crate::metadata::MetadataImage;
 use crate::schema::mirror::{
-    BrokerChange, GroupChange, GroupLocation, GroupStatus, NameMatcher, SkippedGroup, SourceAccess,
-    SyncError, SyncStatus, TopicState,
+    BrokerChange, GroupChange, GroupLocation, NameMatcher, SkippedGroup, SourceAccess, SyncError, SyncStatus,
+    TopicState,
 };
 use crate::types::{CollectBTree, Ms, TopicId};
 
@@ -42,8 +45,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The pause between rounds over the groups whose members wait here.
 const WAITING_INTERVAL: Duration = Duration::from_millis(200);
 const LOCATIONS_PER_REQUEST: usize = 5_000;
-const SHARE_GROUP: &str =
-    "share groups are not copied. Set the group's `share.auto.offset.reset` here before it starts";
 
 /// The group sync of one mirror, on the broker that coordinates it.
 pub(crate) struct GroupSync {
@@ -56,6 +57,7 @@ pub(crate) struct GroupSync {
     progress: Mutex<Progress>,
     /// The final sync holds this, so that no new round invalidates its writes.
     final_sync: tokio::sync::Mutex<()>,
+    shares: ShareSync,
 }
 
 #[derive(Default)]
@@ -63,7 +65,6 @@ struct Progress {
     groups: BTreeMap<String, GroupOutcome>,
     skipped: BTreeMap<String, SkippedGroup>,
     not_copied_back: BTreeMap<String, SkippedGroup>,
-    share_groups: BTreeSet<String>,
     /// When the last complete round began.
     synced_at: Option<Instant>,
     error: Option<SyncError>,
@@ -76,6 +77,13 @@ struct Discovery {
     source: Option<(Arc<AdminClient>, Listing)>,
     /// Set if groups may be missing.
     error: Option<SyncError>,
+}
+
+impl Discovery {
+    fn share_listing(&self) -> Option<ShareListing> {
+        let (client, listing) = self.source.as_ref()?;
+        Some(ShareListing { client: Arc::clone(client), coordinators: listing.share_groups.clone() })
+    }
 }
 
 struct SyncResult {
@@ -104,6 +112,7 @@ impl GroupSync {
     pub(crate) fn new(context: Arc<MirrorContext>, mirror: String) -> Arc<GroupSync> {
         let (client, agreed, histories, progress, final_sync) = Default::default();
         Arc::new(GroupSync {
+            shares: ShareSync::new(Arc::clone(&context), mirror.clone()),
             context,
             mirror,
             client,
@@ -136,21 +145,24 @@ impl GroupSync {
         }
     }
 
+    /// Syncs the share groups after each listing of [`GroupSync::run`], until it is dropped.
+    pub(crate) async fn run_share_groups(self: Arc<Self>) {
+        self.shares.run().await;
+    }
+
     pub(crate) fn fill_status(&self, status: &mut SyncStatus) {
+        self.fill_consumer_status(status);
+        let image = self.context.image();
+        if self.has_new_topics(&image) || !self.topics_in(&image, TopicState::is_copy).is_empty() {
+            self.shares.fill_status(&image, status);
+        }
+    }
+
+    fn fill_consumer_status(&self, status: &mut SyncStatus) {
         let progress = self.progress.lock();
         status.groups_age_ms = progress.synced_at.map(|at| at.elapsed().as_millis() as Ms);
         status.errors.extend(progress.error.clone());
         status.groups = progress.groups.values().filter_map(|it| it.status.clone()).collect();
-        status.groups.extend(progress.share_groups.iter().map(|name| GroupStatus {
-            group: name.clone(),
-            location: GroupLocation::Source,
-            topics: Vec::new(),
-            source_members: 0,
-            local_members: 0,
-            clamped_partitions: 0,
-            unmoved_partitions: BTreeMap::new(),
-            error: Some(SHARE_GROUP.to_owned()),
-        }));
         let image = self.context.image();
         if self.has_new_topics(&image) || !self.topics_in(&image, TopicState::is_copy).is_empty() {
             status.groups_not_copied_back.clone_from(&progress.not_copied_back);
@@ -166,9 +178,7 @@ impl GroupSync {
             (topics.is_empty() == group.topics.is_empty())
                 .then(|| (name.clone(), SkippedGroup { topics, ..group.clone() }))
         });
-        let share = SkippedGroup { reason: SHARE_GROUP.to_owned(), topics: Vec::new() };
-        status.skipped_groups =
-            skipped.chain(progress.share_groups.iter().map(|it| (it.clone(), share.clone()))).collect_btree();
+        status.skipped_groups = skipped.collect_btree();
     }
 
     /// The groups that read one of `topics`, and no longer follow the source.
@@ -191,7 +201,15 @@ impl GroupSync {
         let _exclusive = self.final_sync.lock().await;
         let blockers = match self.discover(true).await {
             Ok(Discovery { error: Some(why), .. }) | Err(why) => BTreeMap::from([(None, why)]),
-            Ok(found) => blockers(&self.round(&found, &found.names, false).await),
+            Ok(found) => {
+                let shares = async {
+                    let Some(listing) = found.share_listing() else { return BTreeMap::new() };
+                    self.shares.finish(&listing).await
+                };
+                let (outcomes, mut all) = join(self.round(&found, &found.names, false), shares).await;
+                all.extend(blockers(&outcomes));
+                all
+            }
         };
         topics
             .iter()
@@ -239,6 +257,9 @@ impl GroupSync {
             let found = self.discover(is_copying).await;
             let error = match &found {
                 Ok(found) => {
+                    if let Some(listing) = found.share_listing() {
+                        self.shares.on_listing(listing);
+                    }
                     let synced = self.sync(found, &found.names).await;
                     let error = found.error.clone().or(synced.error);
                     if error.is_none() {
@@ -323,11 +344,11 @@ impl GroupSync {
         if let Some((_, listing)) = &source {
             names.extend(listing.coordinators.keys().cloned());
             let mut progress = self.progress.lock();
-            progress.share_groups.clone_from(&listing.share_groups);
             progress.skipped.retain(|name, _| listing.error.is_some() || names.contains(name));
             progress.not_copied_back.retain(|name, _| listing.error.is_some() || names.contains(name));
         }
-        if !names.is_empty() && image.topics().get(CONSUMER_OFFSETS).is_none() {
+        let has_share_groups = source.as_ref().is_some_and(|it| !it.1.share_groups.is_empty());
+        if (has_share_groups || !names.is_empty()) && image.topics().get(CONSUMER_OFFSETS).is_none() {
             brokers.call(self.context.node_id, GroupsCall::CreateOffsetsTopic).await;
             if self.context.image().topics().get(CONSUMER_OFFSETS).is_none() {
                 return Err(format!(

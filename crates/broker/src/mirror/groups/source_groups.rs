@@ -103,7 +103,7 @@ pub(super) type SourceEnds = BTreeMap<TopicId, Vec<Option<Offset>>>;
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) coordinators: BTreeMap<String, NodeId>,
-    pub(super) share_groups: BTreeSet<String>,
+    pub(super) share_groups: BTreeMap<String, NodeId>,
     /// Set if groups may be missing.
     pub(super) error: Option<AdminError>,
 }
@@ -131,7 +131,7 @@ pub(super) async fn list(client: &AdminClient, selected: &NameMatcher) -> Result
                 let why = format!("the mirror selects more than {} groups. Exclude some", count - 1);
                 return Ok(Listing { error: Some(AdminError::Other(why)), ..listing });
             } else if group.is_share {
-                listing.share_groups.insert(group.name);
+                listing.share_groups.insert(group.name, broker);
             } else {
                 listing.coordinators.insert(group.name, broker);
             }

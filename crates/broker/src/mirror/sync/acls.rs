@@ -139,6 +139,10 @@ impl MirrorCoordinator {
                 .switched
                 .extend(moved.filter(|it| *name != self.mirror || !reads_only_copies.contains(it)));
         }
+        for (_, name) in image.mirrored_share_groups().into_iter().filter(|it| it.0 == self.mirror) {
+            let scope = if groups.filter.matches(&name) { &mut groups.mirrored } else { &mut groups.foreign };
+            scope.insert(name);
+        }
         for (name, location) in image.mirrored_groups(&self.mirror) {
             if !groups.filter.matches(&name) {
                 groups.foreign.insert(name);

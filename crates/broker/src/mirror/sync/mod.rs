@@ -104,6 +104,7 @@ impl MirrorCoordinator {
             tasks.spawn("mirror metadata sync", Arc::clone(self).refresh_periodically()),
             tasks.spawn("mirror ACL narrowing", Arc::clone(self).narrow_acls_on_changes()),
             tasks.spawn("mirror group sync", Arc::clone(&self.groups).run()),
+            tasks.spawn("mirror share group sync", Arc::clone(&self.groups).run_share_groups()),
             tasks.spawn("mirror leader reports", Arc::clone(self).poll_leaders()),
             tasks.spawn("mirror draining", Arc::clone(self).seal_drained_topics()),
             tasks.spawn("mirror promotion timeout", Arc::clone(self).abandon_overdue_promotions()),

@@ -47,7 +47,7 @@ pub struct Soft {
     pub(super) mirror_holds: MirrorHolds,
     expiry: Option<TimerId>,
     /// When share coordinators were last asked to begin positions of a group, or to delete some.
-    positions_asked: BTreeMap<GroupId, Ms>,
+    pub(super) positions_asked: BTreeMap<GroupId, Ms>,
     /// Those of them whose topics were new to the group then, until they have begun: however late that is, they begin where the
     /// group says.
     first_positions: BTreeMap<GroupId, BTreeSet<TopicIdPartition>>,

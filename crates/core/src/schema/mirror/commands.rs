@@ -84,6 +84,8 @@ pub enum BrokerChange {
         remove: Vec<SourceAcl>,
     },
     Groups(Vec<GroupChange>),
+    /// The share groups that follow the source, each with its settings there. `None` forgets a group, and leaves its settings.
+    ShareGroups(Vec<(String, Option<BTreeMap<String, String>>)>),
     SourceBrokers {
         found_through: String,
         addresses: Vec<String>,
@@ -101,6 +103,7 @@ impl BrokerChange {
             BrokerChange::Acls { remove, .. } if remove.is_empty() => Some("add"),
             BrokerChange::Acls { add, .. } if add.is_empty() => Some("remove"),
             BrokerChange::Acls { .. } => Some("add or remove"),
+            BrokerChange::ShareGroups(_) => Some("sync share group"),
             BrokerChange::Groups(_) | BrokerChange::SourceBrokers { .. } => None,
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Ms, PartitionIndex, TopicId};
+use crate::types::{Ms, Offset, PartitionIndex, TopicId};
 
 /// In a Metadata request for all topics and in DescribeAcls, the id of the sender's cluster. The response omits the copies of that
 /// cluster's topics and ACLs.
@@ -59,4 +59,16 @@ impl OffsetOrigins {
         self.mirrored_clusters.contains(cluster_id)
             && self.copied_back.get(topic).is_some_and(|it| it.contains(&partition))
     }
+}
+
+/// What DescribeShareGroupOffsets adds for backups and mirrors. Only ottla's own clients get it, as the message of a group without an error.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShareOrigins {
+    /// By topic, the start offsets that the response reports as -1, because no record has been acknowledged yet.
+    pub initial_offsets: BTreeMap<String, BTreeMap<PartitionIndex, Offset>>,
+    /// The clusters whose share group of this name the group has followed.
+    pub followed_clusters: BTreeSet<String>,
+    /// The copies from which members have fetched, each with the id of its original.
+    pub used_copies: BTreeMap<String, TopicId>,
 }

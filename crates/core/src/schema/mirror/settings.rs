@@ -36,3 +36,8 @@ pub const OLD_TIMESTAMP_KEY: &str = "message.timestamp.difference.max.ms";
 pub fn copied_keys() -> impl Iterator<Item = &'static str> {
     CLEANUP_KEYS.into_iter().chain(PRODUCE_KEYS).chain(OVERRIDE_KEYS)
 }
+
+/// True for the group settings that backups and mirrors keep with a share group.
+pub fn is_share_setting(key: &str) -> bool {
+    key.starts_with("share.") || key.starts_with("errors.deadletterqueue.")
+}

@@ -196,6 +196,9 @@ pub(super) fn delete(batch: &mut Batch<'_>, name: &str) -> Result<(), ApiError> 
     for (group, _) in image.mirrored_groups(name) {
         batch.push(MirrorKey::Group(name, &group).remove(image));
     }
+    for (_, group) in image.mirrored_share_groups().iter().filter(|it| it.0 == name) {
+        batch.push(MirrorKey::ShareGroup(name, group).remove(image));
+    }
     for id in image.mirrored_acl_ids(name) {
         batch.push(MirrorKey::Acl(name, id).remove(image));
     }
@@ -225,6 +228,10 @@ pub(super) fn purge(batch: &mut Batch<'_>) -> Result<(), ApiError> {
         let name =
             image.topics().get_by_id(entry.id).map_or_else(|| entry.id.to_string(), |it| it.name.to_string());
         batch.item(&name, &mut |_| Ok(MirrorKey::Topic(entry.id).remove(image)));
+    }
+    // Release 0.5.0 leaves these behind when it deletes a mirror.
+    for (mirror, group) in image.mirrored_share_groups() {
+        batch.push(MirrorKey::ShareGroup(&mirror, &group).remove(image));
     }
     if image.has_mirroring_state() {
         batch.push([MirrorKey::ProducerIds.remove(image), vec![feature_level(0)]].concat());

@@ -201,6 +201,8 @@ fn a_migration_leaves_no_state_after_a_purge() {
     let stale = GroupChange { to: Some(GroupLocation::Source), ..group.clone() };
     cluster.settle(MirrorChange::Broker(BrokerChange::Groups(vec![group, stale])));
     assert_eq!(cluster.image.mirrored_groups("m"), [("a/b".to_owned(), GroupLocation::Local)]);
+    cluster.settle(MirrorChange::Broker(BrokerChange::ShareGroups(vec![("c/d".into(), Some([].into()))])));
+    assert_eq!(cluster.image.mirrored_share_groups(), [("m".to_owned(), "c/d".to_owned())]);
     cluster.act(TopicAction::Promote { timeout_ms: 5 });
     assert!(cluster.accepts(TopicChange::Seal));
     assert!(cluster.send(MirrorChange::Delete).is_err() && cluster.send(MirrorChange::Purge).is_err());

@@ -7,6 +7,7 @@ mod failback;
 mod lifecycle;
 pub mod restores;
 mod settings;
+mod share_groups;
 mod source_topics;
 mod states;
 
@@ -81,6 +82,11 @@ fn for_broker(batch: &mut Batch<'_>, mirror: &Mirror, change: &BrokerChange, now
         BrokerChange::Acls { add, remove } => acls::sync(batch, mirror, add, remove, rng),
         BrokerChange::SourceBrokers { found_through, addresses } => {
             lifecycle::set_source_brokers(batch, mirror, found_through, addresses);
+        }
+        BrokerChange::ShareGroups(groups) => {
+            for (group, settings) in groups {
+                share_groups::follow(batch, &mirror.name, group, settings.as_ref());
+            }
         }
         BrokerChange::Groups(changes) => {
             for change in changes {

@@ -19,7 +19,7 @@ use crate::metadata::Topic;
 use crate::schema::mirror::{TopicState, TopicVersion};
 use crate::types::{CollectBTree, Ms, NodeId, Offset, PartitionIndex, TopicId};
 
-const TOPIC_CHANGED: &str = "the state of a topic has just changed";
+pub(super) const TOPIC_CHANGED: &str = "the state of a topic has just changed";
 const GROUP_CHANGED: &str = "the group has just changed in this cluster";
 pub(super) const TOO_LARGE: &str = "a record exceeds max.message.bytes of __consumer_offsets";
 

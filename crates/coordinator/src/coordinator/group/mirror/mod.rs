@@ -11,6 +11,7 @@ pub(super) mod hold;
 pub mod new_copies;
 pub(super) mod origin;
 pub mod rpc;
+pub mod share;
 pub(super) mod state;
 pub(super) mod withheld;
 

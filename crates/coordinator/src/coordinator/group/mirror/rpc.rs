@@ -29,6 +29,43 @@ pub enum GroupsCall {
         sender: NodeId,
         calls: Vec<(PartitionIndex, ShardCall)>,
     },
+    /// Each call is for one share group that the broker coordinates. Returns the names of those whose call succeeded.
+    ShareGroups {
+        mirror: String,
+        sender: NodeId,
+        calls: Vec<(String, ShareCall)>,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum ShareCall {
+    /// Returns the group with its offsets on these topics.
+    Describe(Vec<TopicId>),
+    Write(ShareWrite),
+}
+
+/// Sets start offsets, which clears the delivery state of their partitions.
+#[derive(Default, Serialize, Deserialize)]
+pub struct ShareWrite {
+    /// The copies among the topics. A switch voids the write.
+    pub topics: Vec<TopicVersion>,
+    pub offsets: ByPartition<Offset>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct LocalShareGroup {
+    /// Why this cluster cannot have the share group.
+    pub obstacle: Option<String>,
+    pub members: u32,
+    pub subscribed: BTreeSet<TopicId>,
+    pub offsets: ByPartition<LocalShareOffset>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct LocalShareOffset {
+    pub start: Offset,
+    /// True if a member has ever fetched from the partition here. It is reliable only on a copy.
+    pub is_used: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +91,8 @@ pub struct GroupsResult {
     pub bounds: ByPartition<(Offset, Offset)>,
     pub names: Vec<String>,
     pub groups: BTreeMap<String, LocalGroup>,
+    #[serde(default)]
+    pub share_groups: BTreeMap<String, LocalShareGroup>,
     /// The reason, by group, for each write that did not apply.
     pub rejected: BTreeMap<String, String>,
     /// By group, the topics on which a local commit keeps a newer offset from being copied back.
@@ -74,6 +113,7 @@ impl GroupsResult {
         }
         self.names.extend(other.names);
         self.groups.extend(other.groups);
+        self.share_groups.extend(other.share_groups);
         self.rejected.extend(other.rejected);
         self.conflicts.extend(other.conflicts);
         self.error = self.error.or(other.error);

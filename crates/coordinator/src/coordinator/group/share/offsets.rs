@@ -34,8 +34,18 @@ pub(in super::super) fn alter(
     if !group.members.is_empty() {
         return Err(ErrorCode::NonEmptyGroup);
     }
+    Ok(reinitialize(id, group, topics, records))
+}
+
+/// [`alter`], whether or not the group has members.
+pub(in super::super) fn reinitialize(
+    id: &GroupId,
+    group: &ShareGroup,
+    topics: &Topics,
+    records: &mut Vec<GroupRecord>,
+) -> i32 {
     if topics.is_empty() {
-        return Ok(group.epochs.group);
+        return group.epochs.group;
     }
     let mut states = StatePartitions::clone(&group.states);
     for (&topic, (name, partitions)) in topics {
@@ -50,7 +60,7 @@ pub(in super::super) fn alter(
     let epoch = group.epochs.group + 1;
     records.push(record(id, Change::States(Some(states))));
     records.push(record(id, Change::Epoch(Some((epoch, group.epochs.metadata_hash)))));
-    Ok(epoch)
+    epoch
 }
 
 /// Has positions forgotten, those of `topics` or all: gives those that there are or may be, which the caller has deleted and
