@@ -3,7 +3,7 @@ import json
 
 from confluent_kafka import AcknowledgeType
 
-from rig.queues import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, until_queue
+from rig.share_workers import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, until_queue
 from rig.runbook import TOPIC, Runbook
 
 GROUP = "billing"

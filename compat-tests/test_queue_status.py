@@ -12,7 +12,7 @@ from rig.cluster import Cluster
 from rig.diagnosis import until_diagnosed, until_shown
 from rig.load import fill
 from rig.prometheus import MONITORING, Prometheus, enable_http, node_get, scraped
-from rig.queues import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, hours_ago, queue_of, until_queue
+from rig.share_workers import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, hours_ago, queue_of, until_queue
 from rig.wait import until
 from test_explain import AUTHORIZER, HOUR, Explain, add_listener, create, open_transaction
 from test_explain_outcomes import ALICE, until_found

@@ -239,6 +239,14 @@ def test_a_dead_letter_is_listed_and_replayed_once(broker, cli, topic):
     assert [(it.value(), it.headers()) for it in records(broker, events)] == [(b"failed", None)]
 
 
+def test_consume_accepts_only_the_records_that_it_prints(broker, cli, topic, name):
+    events = topic()
+    cli.run(f"configs set --group {name} share.auto.offset.reset=earliest")
+    until("the setting applies", lambda: "earliest" in cli.run(f"configs describe --group {name}"))
+    fill(broker, events, [b"first", b"second"])
+    assert [cli.run(f"consume {events} --share -g {name} -n 1") for _ in range(2)] == ["first\n", "second\n"]
+
+
 def test_a_streams_group_assigns_tasks_and_creates_its_changelog(broker, cli, topic, name):
     """Only Java has a client for streams groups, so the test sends the heartbeats itself."""
     source, changelog, epoch = topic(partitions=2), f"{name}-changelog", 0
