@@ -115,6 +115,29 @@ impl StateClient {
         self.ask(of).await
     }
 
+    /// Sets start offsets, and discards the delivery states. Redeliveries raise a state's epoch without the group's, so each state gets the
+    /// higher of `group_epoch` and its own next epoch.
+    #[doc(hidden)]
+    pub async fn reset(
+        &self,
+        group: Arc<str>,
+        group_epoch: i32,
+        starts: &BTreeMap<(TopicId, PartitionIndex), Offset>,
+    ) -> Each<()> {
+        let (mut partitions, mut outcomes) = (Vec::new(), Vec::new());
+        for (topic, index, summary) in self.summarize(Arc::clone(&group), starts.keys().copied().collect()).await {
+            match (summary, starts.get(&(topic, index))) {
+                (Ok(summary), Some(&start_offset)) => {
+                    let state_epoch = group_epoch.max(summary.state_epoch.saturating_add(1));
+                    partitions.push((topic, index, Initialize { state_epoch, start_offset }));
+                }
+                (summary, _) => outcomes.push((topic, index, summary.and(Err(ErrorCode::UnknownServerError)))),
+            }
+        }
+        outcomes.extend(self.initialize(Of { group, partitions }).await);
+        outcomes
+    }
+
     /// Has states forgotten.
     pub async fn delete(&self, group: Arc<str>, partitions: Vec<(TopicId, PartitionIndex)>) -> Each<()> {
         let partitions = partitions.into_iter().map(|(topic, index)| (topic, index, Delete)).collect();

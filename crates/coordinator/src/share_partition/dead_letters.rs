@@ -38,7 +38,7 @@ use crate::wire::records::put_record_head;
 /// How long a queue may take to confirm a batch, or the controller to make the topic.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Letters that one batch holds at most.
-const LETTERS_PER_BATCH: Offset = 1000;
+const LETTERS_PER_BATCH: usize = 1000;
 /// Bytes read at once where records are copied.
 const COPY_BYTES: u32 = 1 << 20;
 /// Produce with ids of topics.
@@ -93,20 +93,32 @@ impl DeadLetters {
         settings: &GroupSettings,
         letter: &DeadLetter,
     ) -> Result<Offset, DeadLetterError> {
+        self.write_all(key, partition, settings, std::slice::from_ref(letter)).await
+    }
+
+    /// [`DeadLetters::write`] for several ranges, which ascend.
+    pub(super) async fn write_all(
+        &self,
+        key: &ShareKey,
+        partition: &Arc<Partition>,
+        settings: &GroupSettings,
+        letters: &[DeadLetter],
+    ) -> Result<Offset, DeadLetterError> {
         let queue = settings.dead_letter_topic.as_ref();
         let queue =
             queue.ok_or_else(|| DeadLetterError::Config("the group has no dead-letter queue".to_owned()))?;
         let queue_topic = self.queue(queue).await?;
         let source = letter::From { topic: partition.topic(), partition: key.partition, group: &key.group };
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
-        let last = letter.last.min(letter.first + LETTERS_PER_BATCH - 1);
+        let first = letters[0].first;
+        let last = letters.iter().flat_map(|it| it.first..=it.last).take(LETTERS_PER_BATCH).last().unwrap_or(first);
         let (copied, last) = match settings.dead_letters_copy_records {
-            true => self.copy(partition, letter.first, last, bytes_max).await?,
+            true => self.copy(partition, first, last, bytes_max).await?,
             false => (BTreeMap::new(), last),
         };
         let copy = |offset| copied.get(&offset).cloned();
         let now = self.clock.now();
-        let (batch, done) = letter::batch(&source, letter, (letter.first, last), copy, bytes_max, now);
+        let (batch, done) = letter::batch(&source, letters, (first, last), copy, bytes_max, now);
         let written = self.append(&queue_topic, key.partition, &Bytes::from(batch)).await;
         written.map(|()| done).map_err(DeadLetterError::Write)
     }

@@ -38,20 +38,22 @@ fn others<'a>(headers: Headers<'a>, told: &[Header<'a>]) -> impl Iterator<Item =
 /// queue before.
 pub(super) fn batch(
     from: &From<'_>,
-    letter: &DeadLetter,
+    letters: &[DeadLetter],
     (first, last): (Offset, Offset),
     copy: impl Fn(Offset) -> Option<Bytes>,
     bytes_max: usize,
     now: Ms,
 ) -> (Vec<u8>, Offset) {
-    let why = match letter.cause {
-        Cause::Rejected => "Offset rejected by client.",
-        Cause::DeliveryCount => "Offset delivery count exceeded the threshold.",
-    };
-    let (partition, count) = (from.partition.to_string(), letter.count.to_string());
+    let partition = from.partition.to_string();
     let mut builder = BatchBuilder::new(0);
     let mut done = first;
-    for offset in first..=last {
+    let each = letters.iter().flat_map(|it| (it.first.max(first)..=it.last.min(last)).map(move |offset| (offset, it)));
+    for (offset, letter) in each {
+        let why = match letter.cause {
+            Cause::Rejected => "Offset rejected by client.",
+            Cause::DeliveryCount => "Offset delivery count exceeded the threshold.",
+        };
+        let count = letter.count.to_string();
         let copied = copy(offset);
         let taken = copied.as_deref().and_then(|bytes| Record::take(bytes).ok());
         let mut record = taken.map(|(record, _)| record);
@@ -105,7 +107,7 @@ mod tests {
         let from = From { topic: "t", partition: 2, group: "g" };
         let own: [Header<'_>; 2] = [(b"schema", Some(b"7")), (b"__dlq.errors.offset", Some(b"old"))];
         let copy = |offset| (offset == 5).then(|| record(b"v", &own));
-        let (bytes, last) = batch(&from, &letter, (5, 9), copy, 1 << 20, 77);
+        let (bytes, last) = batch(&from, &[letter], (5, 9), copy, 1 << 20, 77);
         assert_eq!(last, 9);
         let batch = Batch::first_of(&bytes).expect("a batch");
         let records: Vec<_> = Records::of(&batch).expect("plain").map(|r| r.expect("a record")).collect();
@@ -133,19 +135,27 @@ mod tests {
     }
 
     #[test]
+    fn scattered_letters_share_a_batch() {
+        let letter = |at| DeadLetter { first: at, last: at + 1, count: 1, cause: Cause::Rejected };
+        let from = From { topic: "t", partition: 0, group: "g" };
+        let (bytes, last) = batch(&from, &[letter(0), letter(5), letter(9)], (1, 8), |_| None, 1 << 20, 0);
+        assert_eq!((Batch::first_of(&bytes).expect("a batch").header().records_count(), last), (3, 6));
+    }
+
+    #[test]
     fn batches_are_no_larger_than_the_queue_takes() {
         let letter = DeadLetter { first: 0, last: 9, count: 5, cause: Cause::DeliveryCount };
         let from = From { topic: "t", partition: 0, group: "g" };
         let copy = |_| Some(record(&[0; 1000], &[]));
-        let (bytes, last) = super::batch(&from, &letter, (0, 9), copy, 3000, 0);
+        let (bytes, last) = super::batch(&from, &[letter], (0, 9), copy, 3000, 0);
         assert!((0..9).contains(&last), "{last}");
         assert!(bytes.len() <= 3000);
-        let (bytes, last) = super::batch(&from, &letter, (4, 9), copy, 900, 0);
+        let (bytes, last) = super::batch(&from, &[letter], (4, 9), copy, 900, 0);
         assert_eq!(last, 4);
         assert!(bytes.len() <= 900, "where it came from is better than nothing");
         let short: Header<'_> = (b"", None);
         let copy = |_| Some(record(b"", &[short; 1000]));
-        let (bytes, _) = super::batch(&from, &letter, (4, 9), copy, 900, 0);
+        let (bytes, _) = super::batch(&from, &[letter], (4, 9), copy, 900, 0);
         assert!(bytes.len() <= 900, "its headers count as well");
     }
 }

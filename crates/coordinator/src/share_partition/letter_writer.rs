@@ -12,27 +12,30 @@ use crate::types::Offset;
 const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 impl SharePartition {
-    /// Returns when all of `letter` is written, or when this broker no longer serves the share partition.
-    pub(super) async fn write_letter(self: Arc<Self>, queues: Arc<DeadLetters>, mut letter: DeadLetter) {
+    /// Returns when all `letters` are written, or when this broker no longer serves the share partition. They ascend.
+    pub(super) async fn write_letters(
+        self: Arc<Self>,
+        queues: Arc<DeadLetters>,
+        mut letters: Vec<DeadLetter>,
+    ) {
         // The turn is kept between attempts, so that an unavailable topic gets a few requests and not one for each letter.
         let _turn = self.letters.acquire().await;
         let mut pause = RETRY.0;
         // The next leader finds the records in the stored state.
-        while letter.first <= letter.last && matches!(self.inner.lock().phase, Phase::Active(_)) {
+        while !letters.is_empty() && matches!(self.inner.lock().phase, Phase::Active(_)) {
             let settings = self.settings();
             let Some(topic) = &settings.dead_letter_topic else {
                 tracing::warn!(
-                    "Archiving offsets {} to {} of {} without dead letters: errors.deadletterqueue.topic.name has been removed",
-                    letter.first,
-                    letter.last,
-                    self.name()
+                    "Archiving records of {} from offset {} on without dead letters: errors.deadletterqueue.topic.name has been removed",
+                    self.name(),
+                    letters[0].first
                 );
-                return self.letters_done(letter.first, letter.last);
+                return self.letters_done(&mut letters, Offset::MAX);
             };
-            match queues.write(self.key(), self.partition(), &settings, &letter).await {
+            match queues.write_all(self.key(), self.partition(), &settings, &letters).await {
                 Ok(last) => {
-                    self.letters_done(letter.first, last);
-                    (letter.first, pause) = (last + 1, RETRY.0);
+                    self.letters_done(&mut letters, last);
+                    pause = RETRY.0;
                 }
                 Err(error) => {
                     self.letters_failed(topic, &error);
@@ -48,10 +51,16 @@ impl SharePartition {
         format!("{}-{} in share group {}", self.partition().topic(), key.partition, key.group.escape_debug())
     }
 
-    fn letters_done(&self, first: Offset, last: Offset) {
+    /// Settles the records of `letters` up to offset `last`, and removes them.
+    fn letters_done(&self, letters: &mut Vec<DeadLetter>, last: Offset) {
         let mut inner = self.inner.lock();
         let Inner { phase: Phase::Active(state), waiters, letter_failure, .. } = &mut *inner else { return };
-        state.dead_letter_done(first, last);
+        for letter in letters.iter_mut().take_while(|it| it.first <= last) {
+            let done = letter.last.min(last);
+            state.dead_letter_done(letter.first, done);
+            letter.first = done + 1;
+        }
+        letters.retain(|it| it.first <= it.last);
         waiters.wake_all();
         let has_recovered = letter_failure.take().is_some();
         drop(inner);

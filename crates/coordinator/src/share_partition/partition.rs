@@ -420,8 +420,8 @@ impl SharePartition {
                 let (states, key): (Arc<StateClient>, _) = (Arc::clone(&of.states), self.key.clone());
                 writing = Some(Box::pin(async move { states.write(&key, write).await }));
             }
-            for letter in letters {
-                of.tasks.spawn("dead letters", Arc::clone(self).write_letter(Arc::clone(&of.dead_letters), letter));
+            if !letters.is_empty() {
+                of.tasks.spawn("dead letters", Arc::clone(self).write_letters(Arc::clone(&of.dead_letters), letters));
             }
             if writing.is_none() && self.retires() && of.retire(self) {
                 return;

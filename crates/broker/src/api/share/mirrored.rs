@@ -16,7 +16,7 @@ use crate::coordinator::group::mirror::rpc::{
 };
 use crate::coordinator::group::mirror::share;
 use crate::coordinator::routing::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, partition_of};
-use crate::coordinator::share::command::{Initialize, Of, Summary};
+use crate::coordinator::share::command::Summary;
 use crate::metadata::MetadataImage;
 use crate::schema::mirror::{ShareOrigins, to_json};
 use crate::types::{CollectBTree, PartitionIndex, TopicId};
@@ -106,16 +106,12 @@ async fn write(cx: &RequestContext, id: Arc<str>, write: ShareWrite) -> Result<(
         share::begin_write(hard, soft, cx, &group, &write, out)
     });
     let state_epoch = called.await.map_err(|why| format!("its coordinator is not available: {why}"))??;
-    let mut partitions = Vec::new();
-    for (topic, starts) in offsets {
-        let starts = starts.into_iter();
-        partitions.extend(
-            starts.map(|(index, start_offset)| (topic, index, Initialize { state_epoch, start_offset })),
-        );
+    let mut starts = BTreeMap::new();
+    for (topic, of_topic) in offsets {
+        starts.extend(of_topic.into_iter().map(|(index, start)| ((topic, index), start)));
     }
     let (mut initialized, mut result) = (Vec::new(), Ok(()));
-    for (topic, index, outcome) in
-        cx.broker.share.states().initialize(Of { group: Arc::clone(&id), partitions }).await
+    for (topic, index, outcome) in cx.broker.share.states().reset(Arc::clone(&id), state_epoch, &starts).await
     {
         match outcome {
             Ok(()) => initialized.push((topic, index)),

@@ -12,7 +12,7 @@ use crate::api::groups::access::{check_group, check_topic};
 use crate::api::{Api, On, RequestContext};
 use crate::coordinator::group::share::Topics;
 use crate::coordinator::group::{Command, Reply};
-use crate::coordinator::share::command::{Initialize, Of, Summary};
+use crate::coordinator::share::command::Summary;
 use crate::replica::{Isolation, OffsetQuery};
 use crate::schema::api;
 use crate::schema::message_text::SHARE_STATE_MISSING;
@@ -330,19 +330,7 @@ async fn alter(
         Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(refused) => return Err(refused.error_code()),
     };
-    // Redeliveries raise a state's epoch without the group's, so the reset needs the higher of the two.
-    let (mut partitions, mut outcomes) = (Vec::new(), Vec::new());
-    let states = cx.broker.share.states();
-    for (topic, index, summary) in states.summarize(Arc::clone(&group), wanted.keys().copied().collect()).await {
-        match (summary, wanted.get(&(topic, index))) {
-            (Ok(summary), Some(&start_offset)) => {
-                let state_epoch = epoch.max(summary.state_epoch.saturating_add(1));
-                partitions.push((topic, index, Initialize { state_epoch, start_offset }));
-            }
-            (summary, _) => outcomes.push((topic, index, summary.and(Err(ErrorCode::UnknownServerError)))),
-        }
-    }
-    outcomes.extend(states.initialize(Of { group: Arc::clone(&group), partitions }).await);
+    let outcomes = cx.broker.share.states().reset(Arc::clone(&group), epoch, &wanted).await;
     let outcomes: BTreeMap<_, _> =
         outcomes.into_iter().map(|(topic, index, outcome)| ((topic, index), outcome)).collect_btree();
     let begun: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(&of, _)| of).collect();
