@@ -391,6 +391,7 @@ mod tests {
                 | operations::consumer_start::ConsumerStart::KEY
                 | operations::schema_registry::SchemaLog::KEY
                 | operations::balance::CollectLoad::KEY
+                | crate::api::share::DescribeSharePartitions::KEY
                 | crate::api::groups::mirror_groups::MirrorGroups::KEY => On::InterBroker,
                 operations::list_deleted_topics::ListDeletedTopics::KEY
                 | operations::restore_topic::RestoreTopic::KEY
