@@ -16,7 +16,7 @@ const APPLICATION_TRAFFIC: &str = "AddOffsetsToTxn AddPartitionsToTxn ConsumerGr
 /// These end in an `authentication` event.
 const LOGIN: &str = "SaslAuthenticate SaslHandshake";
 /// These can change something without an administrative grant, so the given code writes a `change` event.
-const WITH_CHANGE_EVENTS: [(&str, &str); 10] = [
+const WITH_CHANGE_EVENTS: [(&str, &str); 11] = [
     ("AlterBalance", include_str!("../operations/balance.rs")),
     ("AlterMirror", include_str!("../operations/alter_mirror.rs")),
     ("AlterRestore", include_str!("../operations/restore_backup.rs")),
@@ -27,6 +27,7 @@ const WITH_CHANGE_EVENTS: [(&str, &str); 10] = [
         include_str!("../access/delegation_tokens.rs"),
     ),
     ("Metadata StreamsGroupHeartbeat", include_str!("../auto_create.rs")),
+    ("RedeliverShareRecords", include_str!("../share/redeliver.rs")),
     ("RestoreTopic", include_str!("../operations/restore_topic.rs")),
     ("SchemaRegistryCall", include_str!("../../schema_registry/rest/mod.rs")),
     ("WriteTxnMarkers", include_str!("../transactions/write_txn_markers.rs")),

@@ -123,7 +123,7 @@ impl Visit<'_> {
         if !console.cookies.login.tokens(headers).any(|token| is_same_token(token, fields.text("csrf"))) {
             return failed(
                 StatusCode::FORBIDDEN,
-                "The form has expired, or your browser blocks cookies. Try again.",
+                "The form has expired, or your browser blocks cookies. Try again. A proxy must send all requests of a browser to the same node.",
             );
         }
         if let Some(sso) =

@@ -71,6 +71,17 @@ impl Stored {
         let lifetime = self.expires_at.saturating_sub(self.obtained_at);
         (self.obtained_at..self.obtained_at.saturating_add(lifetime / 3 * 2)).contains(&now)
     }
+
+    /// The pause after a failed refresh shrinks towards the expiry, so that a provider that has just returned is still asked in time.
+    fn retry_pause(&self, now: Ms) -> Duration {
+        RETRY_PAUSE.min(Duration::from_millis(self.expires_at.saturating_sub(now).max(0).unsigned_abs() / 2))
+    }
+}
+
+/// When to stop using a token that has arrived at `now`. Its lifetime counts if this machine's clock is behind, and its own expiry if the
+/// provider's is.
+fn local_expiry(now: Ms, issued_at: Option<Ms>, expires_at: Ms) -> Ms {
+    issued_at.map_or(expires_at, |at| now.saturating_add(expires_at.saturating_sub(at)).min(expires_at))
 }
 
 impl SavedLogin {
@@ -121,7 +132,7 @@ impl SavedLogin {
     pub async fn token(&self) -> Result<String, String> {
         let (stored, now) = (self.read().await?, self.env.clock.now());
         let must_wait = stored.refresh_token.is_none()
-            || self.failed_at.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+            || self.failed_at.lock().is_some_and(|at| at.elapsed() < stored.retry_pause(now));
         if stored.is_fresh(now) || (must_wait && now < stored.expires_at) {
             return Ok(stored.access_token);
         }
@@ -181,9 +192,7 @@ impl SavedLogin {
             access_token: token.text,
             refresh_token: tokens.refresh,
             obtained_at: now,
-            expires_at: token
-                .issued_at
-                .map_or(token.expires_at, |at| now.saturating_add(token.expires_at - at)),
+            expires_at: local_expiry(now, token.issued_at, token.expires_at),
         })
     }
 
@@ -259,5 +268,21 @@ impl ClientMechanism for SavedLogin {
             };
             Ok(begin_exchange(&token.map_err(failure)?, &BTreeMap::new()))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_refreshed_in_time_despite_a_skewed_clock_or_a_recent_failure() {
+        assert_eq!(local_expiry(180_000, Some(0), 300_000), 300_000, "the provider's clock is behind");
+        assert_eq!(local_expiry(0, Some(180_000), 480_000), 300_000, "this machine's clock is behind");
+        let (issuer, client_id, access_token, refresh_token) = Default::default();
+        let stored =
+            Stored { issuer, client_id, access_token, refresh_token, obtained_at: 0, expires_at: 300_000 };
+        let pauses = [200_000, 290_000, 301_000].map(|now| stored.retry_pause(now).as_secs());
+        assert_eq!(pauses, [30, 5, 0]);
     }
 }
