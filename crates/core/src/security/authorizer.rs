@@ -302,7 +302,13 @@ impl Authorizer {
         {
             return Rule::SuperGroup(group);
         }
-        match rules.index.find(rules.client(context), operation, resource) {
+        let found = if rules.index.has_group_acls() {
+            rules.index.find(rules.client(context), operation, resource)
+        } else {
+            let (principal, address) = (context.principal.text(), context.address);
+            rules.index.find(Client { principal, groups: std::iter::empty(), address }, operation, resource)
+        };
+        match found {
             Match::Denied(acl) => Rule::DenyAcl(acl),
             Match::Allowed(acl) => Rule::AllowAcl(acl),
             Match::NoAcls if self.allows_without_acls => Rule::DefaultAllow,

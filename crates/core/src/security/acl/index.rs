@@ -69,7 +69,9 @@ pub(crate) struct Client<'a, Groups> {
     pub(crate) address: IpAddr,
 }
 
-type ClientKey = SmallVec<[u8; 192]>;
+/// A longer key is on the heap.
+const KEY_BYTES: usize = 192;
+type ClientKey = SmallVec<[u8; KEY_BYTES]>;
 
 impl Value for Patterns {
     fn is_empty(&self) -> bool {
@@ -182,7 +184,10 @@ fn find_in<'a, 'g, P: Iterator<Item = &'a Trie<Entries>>>(
     operation: Operation,
 ) -> Match<'a> {
     let address = address_key(client.address);
-    let keys = [client_key(client.principal, &address), client_key(ANY_PRINCIPAL, &address)];
+    // The keys are large, so they are built in place.
+    let mut keys = [ClientKey::new(), ClientKey::new()];
+    write_key(&mut keys[0], client.principal, &address);
+    write_key(&mut keys[1], ANY_PRINCIPAL, &address);
     let mut found = find_by_keys(patterns(), &keys, &address, operation);
     if matches!(found, Match::Denied(_) | Match::NoAcls) {
         return found;
@@ -228,10 +233,19 @@ fn slot(kind: ResourceType) -> usize {
 }
 
 fn client_key(principal: &str, host: &[u8]) -> ClientKey {
-    let mut key = ClientKey::from_slice(principal.as_bytes());
-    key.push(END_OF_PRINCIPAL);
-    key.extend_from_slice(host);
+    let mut key = ClientKey::new();
+    write_key(&mut key, principal, host);
     key
+}
+
+fn write_key(key: &mut ClientKey, principal: &str, host: &[u8]) {
+    let length = principal.len() + 1 + host.len();
+    *key = ClientKey::from_buf_and_len([END_OF_PRINCIPAL; KEY_BYTES], length.min(KEY_BYTES));
+    if length > KEY_BYTES {
+        key.resize(length, END_OF_PRINCIPAL);
+    }
+    key[..principal.len()].copy_from_slice(principal.as_bytes());
+    key[principal.len() + 1..].copy_from_slice(host);
 }
 
 fn allowed_key(id: Uuid, acl: &Acl) -> (i8, i8, Arc<str>, Uuid) {
