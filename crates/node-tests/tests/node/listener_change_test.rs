@@ -19,6 +19,7 @@ use crate::schema::messages::act_as_user::ActAsUserRequest;
 use crate::schema::messages::balance::CollectLoadRequest;
 use crate::schema::messages::consumer_start::ConsumerStartRequest;
 use crate::schema::messages::describe_lag::DescribeLagRequest;
+use crate::schema::messages::describe_queue::DescribeSharePartitionsRequest;
 use crate::schema::messages::mirror::MirrorGroupsRequest;
 use crate::schema::messages::node_api_versions::NodeApiVersionsRequest;
 use crate::schema::messages::remote_log::{LocalStartRequest, RemoteLogRequest};
@@ -105,6 +106,7 @@ fn brokers_with_different_listeners_serve_each_other_and_no_client() {
             only_nodes_can_send::<SchemaLogRequest>(&net, &nodes).await,
             only_nodes_can_send::<CollectLoadRequest>(&net, &nodes).await,
             only_nodes_can_send::<ActAsUserRequest>(&net, &nodes).await,
+            only_nodes_can_send::<DescribeSharePartitionsRequest>(&net, &nodes).await,
         ];
         tested.sort_unstable();
         let inter_broker = PRIVATE.iter().filter(|entry| entry.on == On::InterBroker);
