@@ -528,7 +528,7 @@ def test_share_and_streams_groups_show_their_assignments(console, cluster):
         for group, kind in [("queue", "share"), ("counting", "streams")]:
             console.open("/group/members", group=group)
             console.reload_until(f"{group} has its partition", lambda text, kind=kind: "words 0" in text and kind in text)
-            console.click("Offsets")
+            console.click("Queue" if kind == "share" else "Offsets")
             console.reload_until(f"{group} lists its offset", lambda _: ["words", "0"] in [row[:2] for row in console.rows()])
         console.open("/topic/groups", topic="words")
         assert [(row[0], row[2]) for row in console.rows()] == [("counting", "streams"), ("queue", "share")]
