@@ -21,7 +21,7 @@ from rig.cluster import Cluster
 from rig.links import Links
 from rig.load import Load, check, fill
 from rig.share_workers import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, hours_ago, until_queue
-from rig.mirroring import Site
+from rig.mirroring import AUTHORIZER, Site
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the nodes are releases of ottla")
@@ -208,8 +208,7 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
 
 
 def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unused(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
-    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
-    cluster = ends(Cluster("mixed-groups", nodes=2, controllers=1, properties=authorizer))
+    cluster = ends(Cluster("mixed-groups", nodes=2, controllers=1, properties=AUTHORIZER))
     new, old = cluster.nodes
     old.program = released
     cluster.start()
@@ -232,8 +231,7 @@ def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unu
 
 
 def test_a_new_broker_forwards_no_acl_for_a_group_to_an_old_controller(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
-    authorizer = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
-    cluster = ends(Cluster("mixed-forwarding", nodes=2, controllers=1, properties=authorizer))
+    cluster = ends(Cluster("mixed-forwarding", nodes=2, controllers=1, properties=AUTHORIZER))
     old, new = cluster.nodes
     old.program = released
     cluster.start()
