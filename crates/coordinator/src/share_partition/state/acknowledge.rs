@@ -137,9 +137,9 @@ impl ShareState {
             return Err(ErrorCode::InvalidRequest);
         }
         // Who names all that it was given as one range names what the log has nothing of too.
-        let mut named = self.spans.overlapping(first, last).filter(|(_, span)| !span.is_gap()).peekable();
+        let mut named = self.spans.overlapping(first, last).filter(|span| !span.is_gap()).peekable();
         let is_held = named.peek().is_some()
-            && named.all(|(_, span)| {
+            && named.all(|span| {
                 span.wanted.is_none()
                     && matches!(&span.phase, Phase::Acquired { member: holder, .. } if **holder == *member)
             });

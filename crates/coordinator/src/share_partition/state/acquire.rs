@@ -189,7 +189,7 @@ impl ShareState {
     ) -> ControlFlow<()> {
         let mut at = batch.first.max(self.start);
         while at <= batch.last && at < self.end {
-            let Some((_, span)) = self.spans.overlapping(at, at).next() else { break };
+            let Some(span) = self.spans.get(at) else { break };
             let from = at;
             let (last, count) = (span.last.min(batch.last), span.count);
             let together = span.together.max(batch.last - batch.first + 1);

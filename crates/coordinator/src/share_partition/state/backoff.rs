@@ -37,12 +37,12 @@ impl ReleaseBackoff {
 impl ShareState {
     /// True if a delivery has ended whose back-off has not been decided. The caller decides it before the next acquisition.
     pub(crate) fn has_returned_records(&self) -> bool {
-        self.spans.active().any(|(_, span)| span.is_returned())
+        self.spans.pending().any(|(_, span)| span.is_returned())
     }
 
     /// Starts the back-off of the records whose delivery has ended, counted from `ended`.
     pub(crate) fn start_backoff(&mut self, backoff: ReleaseBackoff, ended: Ms, now: Ms) {
-        self.spans.update_active(Span::is_returned, |span| {
+        self.spans.update_pending(Span::is_returned, |span| {
             let until = backoff.until(span.count, ended);
             if until > now {
                 span.phase = Phase::BackingOff { until };
@@ -53,12 +53,7 @@ impl ShareState {
 
     /// Makes the records available whose back-off is over. Returns false if there are none.
     pub(super) fn end_backoffs(&mut self, now: Ms) -> bool {
-        let mut any = false;
-        while let Some((_, first, last)) = self.spans.first_waiting().filter(|it| it.0 <= now) {
-            self.spans.update(first, last, |span| span.phase = Phase::Available);
-            any = true;
-        }
-        any
+        self.spans.update_backoffs(now, |span| span.phase = Phase::Available)
     }
 
     /// Shortens the waits that are longer than `backoff` would make them from `now`, after the group's settings have changed.

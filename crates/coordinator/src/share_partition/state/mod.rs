@@ -165,7 +165,7 @@ impl ShareState {
     }
 
     fn available(&self) -> impl Iterator<Item = (Offset, Offset)> {
-        self.spans.active().filter(|it| it.1.is_available()).map(|(first, span)| (first, span.last))
+        self.spans.available().map(|(first, span)| (first, span.last))
     }
 
     /// The offset from which on a fetch of `records` records needs no batch.
@@ -216,7 +216,7 @@ impl ShareState {
         if to <= self.start {
             return false;
         }
-        self.spans.remove(self.start, to - 1);
+        self.spans.remove_before(to);
         self.start = to;
         self.end = self.end.max(to);
         self.advance_start();
@@ -225,32 +225,25 @@ impl ShareState {
 
     /// When the first lock or back-off ends; `None` if no record has one.
     pub fn next_deadline(&self) -> Option<Ms> {
-        let locks = self.spans.active().filter_map(|(_, span)| match &span.phase {
-            Phase::Acquired { until, .. } if span.wanted.is_none() => Some(*until),
-            _ => None,
-        });
-        locks.chain(self.spans.first_waiting().map(|it| it.0)).min()
+        self.spans.first_lock_end().into_iter().chain(self.spans.first_backoff_end()).min()
     }
 
     /// Takes records back whose locks have run out. True if any may be delivered again, or there is room for others.
     pub fn on_deadline(&mut self, now: Ms, limits: &Limits) -> bool {
-        self.take_back(limits, |_, until| until <= now) | self.end_backoffs(now)
+        self.take_back(limits, now, |_| true) | self.end_backoffs(now)
     }
 
     /// Takes back what a member holds that has gone away. True as with [`on_deadline`](ShareState::on_deadline).
     ///
     /// It counts as delivered: a record may be what its members die of, and would be given to one after the other for ever.
     pub fn release_member(&mut self, member: &str, limits: &Limits) -> bool {
-        self.take_back(limits, |holder, _| **holder == *member)
+        self.take_back(limits, Ms::MAX, |holder| **holder == *member)
     }
 
-    /// Takes back every record that `is_taken` names by its holder and the end of its lock.
-    fn take_back(&mut self, limits: &Limits, is_taken: impl Fn(&MemberId, Ms) -> bool) -> bool {
-        let is_taken = |span: &Span| {
-            span.wanted.is_none()
-                && matches!(&span.phase, Phase::Acquired { member, until } if is_taken(member, *until))
-        };
-        let any = self.spans.update_active(is_taken, |span| {
+    /// Takes back the records whose lock ends by `time`, and whose holder `is_taken` selects.
+    fn take_back(&mut self, limits: &Limits, time: Ms, is_taken: impl Fn(&MemberId) -> bool) -> bool {
+        let is_taken = |span: &Span| matches!(&span.phase, Phase::Acquired { member, .. } if is_taken(member));
+        let any = self.spans.update_locks(time, is_taken, |span| {
             span.phase = given_back(span, limits);
             span.unsaved = true;
         });
@@ -269,7 +262,8 @@ impl ShareState {
             && !self.tells_start
             && !self.resync
             && self.spans.backing_off_records() == 0
-            && !self.spans.active().any(|it| is_busy(it.1))
+            && self.spans.first_lock_end().is_none()
+            && !self.spans.pending().any(|it| is_busy(it.1))
     }
 
     /// Records that are to be written to the dead-letter queue, each named once. The caller answers with
@@ -288,7 +282,7 @@ impl ShareState {
     }
 
     fn take_letters(&mut self, is_due: impl Fn(&Span) -> bool) -> Vec<DeadLetter> {
-        let letters = self.spans.active().filter(|it| is_due(it.1)).filter_map(|(first, span)| match span.phase {
+        let letters = self.spans.pending().filter(|it| is_due(it.1)).filter_map(|(first, span)| match span.phase {
             Phase::Archiving { cause, handed: false } => {
                 Some(DeadLetter { first, last: span.last, count: span.count, cause })
             }
@@ -314,7 +308,7 @@ impl ShareState {
 
     /// Derives the cause of the loaded dead letters from their delivery counts, because the share coordinator does not store it.
     pub(crate) fn infer_causes(&mut self, limits: &Limits) {
-        self.spans.update_active(
+        self.spans.update_pending(
             |span| matches!(span.phase, Phase::Archiving { .. }) && span.count >= limits.deliveries_max,
             |span| span.phase = Phase::Archiving { cause: Cause::DeliveryCount, handed: false },
         );
@@ -351,6 +345,7 @@ impl ShareState {
             }
             assert_eq!(at, self.end, "spans reach the end");
             assert_eq!(settled, self.spans.settled_records(), "the settled records are counted");
+            self.spans.check();
         }
     }
 }

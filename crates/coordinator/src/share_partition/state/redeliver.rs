@@ -16,7 +16,7 @@ impl ShareState {
     pub(crate) fn not_redeliverable(&self, offsets: &[Offset]) -> Vec<Offset> {
         let is_full = self.tracked() + 2 * offsets.len() as i64 > TRACKED_MAX;
         let is_settled = |offset: Offset| {
-            offset < self.start || self.spans.overlapping(offset, offset).any(|it| it.1.phase.is_terminal())
+            offset < self.start || self.spans.get(offset).is_some_and(|span| span.phase.is_terminal())
         };
         offsets.iter().copied().filter(|&offset| is_full || !is_settled(offset)).collect()
     }

@@ -87,9 +87,9 @@ impl Span {
         Span { last, phase, count, wanted: None, unsaved, together: 0, is_marker, has_backed_off }
     }
 
-    /// False if the span is persisted and either settled or backing off. Most requests can then skip it.
-    pub(super) fn is_active(&self) -> bool {
-        self.unsaved || !(self.phase.is_terminal() || matches!(self.phase, Phase::BackingOff { .. }))
+    /// True if the span waits for a state write, for its dead letter, or for the decision on its back-off.
+    pub(super) fn is_pending(&self) -> bool {
+        self.unsaved || self.wanted.is_some() || self.is_returned() || matches!(self.phase, Phase::Archiving { .. })
     }
 
     /// True if a delivery has ended without settling the records, and their back-off is not decided yet.

@@ -45,11 +45,11 @@ impl ShareState {
             settled: self.spans.settled_records(),
             is_at_lock_limit: self.locks() >= limits.records_max,
             is_at_backoff_limit: self.tracked() >= TRACKED_MAX,
-            next_redelivery_in_ms: self.spans.first_waiting().map(|(until, ..)| (until - now).max(0)),
+            next_redelivery_in_ms: self.spans.first_backoff_end().map(|until| (until - now).max(0)),
             ..QueueStatus::default()
         };
         let mut holders = BTreeMap::new();
-        for (first, span) in self.spans.active() {
+        for (first, span) in self.spans.iter() {
             let records = span.last - first + 1;
             match &span.phase {
                 Phase::Available => status.available += records,

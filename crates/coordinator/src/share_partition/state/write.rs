@@ -16,7 +16,7 @@ impl ShareState {
         let has_changed = self.start > self.start_written
             || self.resync
             || !self.open_acks.is_empty()
-            || self.spans.active().any(|(_, span)| span.unsaved);
+            || self.spans.pending().any(|(_, span)| span.unsaved);
         if !has_changed && !self.tells_start {
             return None;
         }
@@ -35,8 +35,8 @@ impl ShareState {
         };
         // Every record before the new start offset is settled or about to be.
         let mut complete = self.spans.settled_records() - (start - self.start);
-        let (mut all, mut active) = (self.spans.iter(), self.spans.active());
-        let spans: &mut dyn Iterator<Item = (Offset, &Span)> = if self.resync { &mut all } else { &mut active };
+        let (mut all, mut pending) = (self.spans.iter(), self.spans.pending());
+        let spans: &mut dyn Iterator<Item = (Offset, &Span)> = if self.resync { &mut all } else { &mut pending };
         for (first, span) in spans {
             if span.wanted.is_some() && span.prospect().is_terminal() {
                 complete += span.last - first + 1;
@@ -46,8 +46,8 @@ impl ShareState {
                 push(&mut write.batches, StateBatch { first, last, state, count: span.count });
             }
         }
-        drop((all, active));
-        self.spans.update_active(|span| span.unsaved, |span| span.unsaved = false);
+        drop((all, pending));
+        self.spans.update_pending(|span| span.unsaved, |span| span.unsaved = false);
         if has_changed {
             write.delivery_complete_count = i32::try_from(complete).unwrap_or(i32::MAX);
         }
@@ -62,7 +62,7 @@ impl ShareState {
     pub fn end_write(&mut self, outcome: Result<(), ErrorCode>) -> Vec<(AckId, Result<(), ErrorCode>)> {
         let Some(up_to) = self.writing.take() else { return Vec::new() };
         let is_written = |span: &Span| span.wanted.as_ref().is_some_and(|wanted| wanted.ack <= up_to);
-        self.spans.update_active(is_written, |span| {
+        self.spans.update_pending(is_written, |span| {
             if let Some(wanted) = span.wanted.take().filter(|_| outcome.is_ok()) {
                 span.phase = wanted.phase;
             }
