@@ -3,24 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::dead_letters::{DeadLetterError, DeadLetters};
+use super::dead_letters::DeadLetterError;
 use super::partition::{Inner, Phase, SharePartition};
 use super::state::DeadLetter;
-use crate::types::Offset;
+use crate::types::{Backoff, Offset};
 
 /// The first pause after a failed write, and the longest.
 const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 impl SharePartition {
     /// Returns when all `letters` are written, or when this broker no longer serves the share partition. They ascend.
-    pub(super) async fn write_letters(
-        self: Arc<Self>,
-        queues: Arc<DeadLetters>,
-        mut letters: Vec<DeadLetter>,
-    ) {
+    pub(super) async fn write_letters(self: Arc<Self>, mut letters: Vec<DeadLetter>) {
         // The turn is kept between attempts, so that an unavailable topic gets a few requests and not one for each letter.
         let _turn = self.letters.acquire().await;
-        let mut pause = RETRY.0;
+        let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         // The next leader finds the records in the stored state.
         while !letters.is_empty() && matches!(self.inner.lock().phase, Phase::Active(_)) {
             let settings = self.settings();
@@ -32,15 +28,14 @@ impl SharePartition {
                 );
                 return self.letters_done(&mut letters, Offset::MAX);
             };
-            match queues.write_all(self.key(), self.partition(), &settings, &letters).await {
+            match self.dead_letters.write_all(self.key(), self.partition(), &settings, &letters).await {
                 Ok(last) => {
                     self.letters_done(&mut letters, last);
-                    pause = RETRY.0;
+                    backoff.reset();
                 }
                 Err(error) => {
                     self.letters_failed(topic, &error);
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY.1);
+                    tokio::time::sleep(backoff.next_exact()).await;
                 }
             }
         }

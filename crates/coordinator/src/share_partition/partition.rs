@@ -13,7 +13,7 @@ use super::client::StateClient;
 use super::dead_letters::DeadLetters;
 use super::manager::SharePartitions;
 use super::redelivery;
-use super::settings::{GroupSettings, SettingsOf, release_backoff};
+use super::settings::{CachedSettings, GroupSettings, SettingsOf};
 use super::state::{AckBatch, AckId, AckType, ReleaseBackoff, ShareState};
 use crate::config::property::ShareOffsetReset;
 use crate::coordinator::share::ShareKey;
@@ -39,8 +39,8 @@ pub struct SharePartition {
     partition: Arc<Partition>,
     /// The epoch in which this broker leads the partition: see [`SharePartition::leads_on`].
     leader_epoch: AtomicI32,
-    settings_of: SettingsOf,
-    dead_letters: Arc<DeadLetters>,
+    settings: CachedSettings,
+    pub(super) dead_letters: Arc<DeadLetters>,
     /// Where the monotonic clock of the state counts from.
     began: Instant,
     pub(super) inner: Mutex<Inner>,
@@ -107,10 +107,10 @@ impl SharePartition {
             backoff: ReleaseBackoff::Off,
         };
         Arc::new(SharePartition {
+            settings: CachedSettings::new(Arc::clone(&key.group), settings_of),
             key,
             partition,
             leader_epoch: AtomicI32::new(leader_epoch),
-            settings_of,
             dead_letters,
             began,
             inner: Mutex::new(inner),
@@ -131,11 +131,11 @@ impl SharePartition {
 
     /// The group's settings, as they are now.
     pub fn settings(&self) -> GroupSettings {
-        (self.settings_of)(&self.key.group)
+        self.settings_and_backoff().0
     }
 
-    fn release_backoff(&self) -> ReleaseBackoff {
-        release_backoff(&self.dead_letters.layers.load(), &self.dead_letters.image.load(), &self.key.group)
+    fn settings_and_backoff(&self) -> (GroupSettings, ReleaseBackoff) {
+        self.settings.get(&self.dead_letters.layers.load(), &self.dead_letters.image.load())
     }
 
     /// Starts the back-off of the records whose delivery has ended, counted from `ended`, and wakes the waiting fetches. The caller has held the
@@ -151,7 +151,7 @@ impl SharePartition {
 
     /// Applies a shorter back-off also to the records that already wait.
     pub(super) fn adopt_backoff(&self, inner: &mut Inner) {
-        let backoff = self.release_backoff();
+        let (_, backoff) = self.settings_and_backoff();
         if let Phase::Active(state) = &mut inner.phase
             && std::mem::replace(&mut inner.backoff, backoff) != backoff
         {
@@ -421,7 +421,7 @@ impl SharePartition {
                 writing = Some(Box::pin(async move { states.write(&key, write).await }));
             }
             if !letters.is_empty() {
-                of.tasks.spawn("dead letters", Arc::clone(self).write_letters(Arc::clone(&of.dead_letters), letters));
+                of.tasks.spawn("dead letters", Arc::clone(self).write_letters(letters));
             }
             if writing.is_none() && self.retires() && of.retire(self) {
                 return;

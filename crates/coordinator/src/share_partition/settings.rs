@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use super::state::{Limits, ReleaseBackoff};
 use crate::config::Layers;
 use crate::config::property::{ShareOffsetReset, Value, parse_share_offset_reset};
+use crate::metadata::configs::ConfigMap;
 use crate::metadata::{ConfigResource, MetadataImage};
 use crate::replica::Isolation;
 
@@ -67,8 +69,39 @@ pub fn settings_of(layers: Arc<ArcSwap<Layers>>, image: Arc<ArcSwap<MetadataImag
     })
 }
 
+/// One group's settings, which every fetch and acknowledgement needs. They are parsed again only after a change.
+pub(super) struct CachedSettings {
+    group: Arc<str>,
+    resource: ConfigResource,
+    settings_of: SettingsOf,
+    parsed: Mutex<Option<Parsed>>,
+}
+
+struct Parsed {
+    /// The sources are kept, so that a later value cannot have their address.
+    sources: (Arc<Layers>, Arc<ConfigMap>),
+    values: (GroupSettings, ReleaseBackoff),
+}
+
+impl CachedSettings {
+    pub(super) fn new(group: Arc<str>, settings_of: SettingsOf) -> CachedSettings {
+        CachedSettings { resource: ConfigResource::group(&*group), group, settings_of, parsed: Mutex::new(None) }
+    }
+
+    /// `layers` and `image` are the current values of what `settings_of` reads.
+    pub(super) fn get(&self, layers: &Arc<Layers>, image: &MetadataImage) -> (GroupSettings, ReleaseBackoff) {
+        let (own, mut parsed) = (image.configs().of(&self.resource), self.parsed.lock());
+        parsed.take_if(|it| !Arc::ptr_eq(&it.sources.0, layers) || !Arc::ptr_eq(&it.sources.1, own));
+        let parse = || Parsed {
+            sources: (Arc::clone(layers), Arc::clone(own)),
+            values: ((self.settings_of)(&self.group), release_backoff(layers, image, &self.group)),
+        };
+        parsed.get_or_insert_with(parse).values.clone()
+    }
+}
+
 /// The group's `share.release.backoff.*` settings.
-pub(super) fn release_backoff(layers: &Layers, image: &MetadataImage, group: &str) -> ReleaseBackoff {
+fn release_backoff(layers: &Layers, image: &MetadataImage, group: &str) -> ReleaseBackoff {
     let own = image.configs().props(&ConfigResource::group(group));
     let Value::Text(mode) = layers.group_value(&own, "share.release.backoff.mode") else {
         return ReleaseBackoff::Off;
