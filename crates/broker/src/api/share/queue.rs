@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use super::dead_letter_count::{DeadLetterTopic, count_dead_letters};
 use super::offsets::{describable_positions, may_describe};
 use super::partition_status::{self, PARTITIONS_MAX, unknown};
+use super::redeliver::can_redeliver;
 use crate::api::{Api, Broker, On, RequestContext};
 use crate::coordinator::group::share::Topics;
 use crate::coordinator::share::ShareKey;
 use crate::metadata::MetadataImage;
-use crate::metadata::supported::SHARE_REDELIVERY;
 use crate::schema::messages::describe_queue::{
     DescribeQueueRequest, DescribeQueueResponse, DescribeSharePartitionsRequest, DescribedQueuePartition,
     SharePartitionQuery, SharePartitionStatus,
@@ -181,7 +181,7 @@ async fn ask_leader(
     }
     let registration = image.brokers().get(leader).ok_or(ErrorCode::LeaderNotAvailable)?;
     // A release without this feature also lacks the RPC. It would close the connection, which looks like a broker that has failed.
-    if !registration.features.iter().any(|it| &*it.name == SHARE_REDELIVERY) {
+    if !can_redeliver(registration) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     match broker.brokers.call(leader, "queues", 0, request, Instant::now() + LEADER_TIMEOUT).await {

@@ -7,6 +7,7 @@ use crate::api::groups::access::check_group;
 use crate::api::{Api, On, RequestContext};
 use crate::controller::ApiError;
 use crate::coordinator::share::ShareKey;
+use crate::metadata::Broker;
 use crate::metadata::supported::SHARE_REDELIVERY;
 use crate::schema::messages::redeliver_share_records::{
     OFFSETS_MAX, RedeliverShareRecordsRequest as Request, RedeliverShareRecordsResponse as Response,
@@ -56,9 +57,11 @@ async fn redeliver(cx: &RequestContext, request: Request) -> Result<Redelivery, 
     let is_valid = offsets.len() <= OFFSETS_MAX
         && offsets.is_sorted_by(|a, b| a < b)
         && offsets.first().map_or(state_epoch < 0, |&first| first >= 0);
+    let invalid = || {
+        ApiError::new(ErrorCode::InvalidRequest, format!("Expected 1 to {OFFSETS_MAX} ascending offsets."))
+    };
     if !is_valid {
-        let why = format!("Expected 1 to {OFFSETS_MAX} ascending offsets.");
-        return Err(ApiError::new(ErrorCode::InvalidRequest, why));
+        return Err(invalid());
     }
     let key = ShareKey { group: group_id.into(), topic: TopicId(topic_id), partition };
     // A load would choose the start offset of a group that has none yet.
@@ -78,7 +81,9 @@ async fn redeliver(cx: &RequestContext, request: Request) -> Result<Redelivery, 
         }
         return Ok(Redelivery::OtherEpoch(summary.state_epoch));
     }
-    let (count, first, last) = (offsets.len(), offsets[0], offsets[offsets.len() - 1]);
+    let (count, Some(&first), Some(&last)) = (offsets.len(), offsets.first(), offsets.last()) else {
+        return Err(invalid());
+    };
     let result = tokio::time::timeout(TIMEOUT, cx.broker.share.redeliver(&key, state_epoch, offsets)).await;
     let result = result.map_err(|_| ErrorCode::RequestTimedOut)??;
     match &result {
@@ -98,10 +103,14 @@ async fn redeliver(cx: &RequestContext, request: Request) -> Result<Redelivery, 
     Ok(result)
 }
 
+pub(super) fn can_redeliver(broker: &Broker) -> bool {
+    broker.features.iter().any(|it| &*it.name == SHARE_REDELIVERY)
+}
+
 /// An earlier release can neither store a redelivery nor reset the offsets after one.
 fn check_supported(cx: &RequestContext) -> Result<(), ApiError> {
     let image = cx.broker.image();
-    let older = image.brokers().iter().find(|it| !it.features.iter().any(|it| &*it.name == SHARE_REDELIVERY));
+    let older = image.brokers().iter().find(|it| !can_redeliver(it));
     let why = match older {
         Some(broker) => format!("Broker {} runs a release that cannot redeliver records.", broker.id),
         None if !share_groups_enabled(cx) => "The cluster has no share groups.".to_owned(),
