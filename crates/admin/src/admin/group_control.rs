@@ -13,14 +13,14 @@ pub use self::activity::{GroupActivity, GroupControl, activity};
 pub(crate) use self::activity::{Member, Rebalance};
 use super::group_offsets::{self, ResetTo};
 use super::groups::Group;
-use super::items::{ItemResult, Partition, by_topic};
+use super::items::{ItemResult, Partition, by_topic, has_code};
 use super::{AdminClient, AdminError, CoordinatorKind, KafkaError, Target};
 use crate::schema::messages::control_group::{
     ControlAction, ControlGroupRequest, ControlGroupResponse, OffsetWarning, SeekPartition, SeekTopic,
 };
 pub(crate) use crate::schema::messages::describe_group_activity::{AwaitedStep, RebalanceCause};
 use crate::telemetry::text::counted;
-use crate::types::{CollectBTree, ErrorCode};
+use crate::types::{CollectBTree, ErrorCode, NodeId};
 
 /// How long members get to revoke their partitions by default.
 pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -237,19 +237,46 @@ fn seek_topics(offsets: &BTreeMap<Partition, i64>) -> Vec<SeekTopic> {
     topics.collect()
 }
 
-/// Sends a private RPC that is safe to repeat. A broker that lacks it closes the connection. So does one that dies, but that one
-/// does not accept the next connection and close it again.
-pub(super) async fn call_coordinator<R: Request>(
+/// Sends a private RPC that is safe to repeat, and returns `None` if the broker lacks it. Such a broker closes the connection. So does one
+/// that dies, but that one does not accept the next connection and close it again.
+pub(super) async fn call_repeatable<R: Request>(
+    client: &AdminClient,
+    broker: NodeId,
+    request: &R,
+) -> Result<Option<R::Response>, AdminError> {
+    for _ in 0..2 {
+        match client.call_private(Target::Broker(broker), request).await {
+            Err(AdminError::Disconnected(_)) => {}
+            result => return result.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// Sends a private RPC that only reads to the group's coordinator, with retries. Returns `None` if that is Apache Kafka or an older release.
+pub(super) async fn query_coordinator<R: Request>(
+    client: &AdminClient,
+    group: &str,
+    request: &R,
+    error_code: fn(&R::Response) -> i16,
+) -> Result<Option<R::Response>, AdminError> {
+    let attempts = client.retrying(async || {
+        let response = call_coordinator(client, group, request).await?;
+        KafkaError::check(error_code(&response), None)?;
+        Ok(response)
+    });
+    let response = attempts.await;
+    if has_code(&response, ErrorCode::UnsupportedVersion) { Ok(None) } else { response.map(Some) }
+}
+
+async fn call_coordinator<R: Request>(
     client: &AdminClient,
     group: &str,
     request: &R,
 ) -> Result<R::Response, AdminError> {
     let coordinator = client.coordinator(CoordinatorKind::Group, group).await?;
-    for _ in 0..2 {
-        match client.call_private(Target::Broker(coordinator), request).await {
-            Err(AdminError::Disconnected(_)) => {}
-            result => return result,
-        }
+    if let Some(response) = call_repeatable(client, coordinator, request).await? {
+        return Ok(response);
     }
     let why = format!(
         "Broker {coordinator}, the group's coordinator, closed the connection. Apache Kafka and older ottla releases cannot \

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::failover::at_any_broker;
 pub(super) use super::requests::by_topic;
 use super::{AdminClient, AdminError, KafkaError};
+use crate::schema::api::MetadataResponse;
 use crate::types::{ErrorCode, NodeId, PartitionIndex, TopicPartition};
 
 /// The leader of every partition of some topics. A partition without a leader has -1.
@@ -18,8 +19,11 @@ impl Leaders {
         topics: Option<&[String]>,
         may_create: bool,
     ) -> Result<Leaders, AdminError> {
+        Leaders::from_metadata(at_any_broker(client, || client.request_metadata(topics, may_create)).await?)
+    }
+
+    pub(super) fn from_metadata(response: MetadataResponse) -> Result<Leaders, AdminError> {
         let mut leaders = Leaders::default();
-        let response = at_any_broker(client, || client.request_metadata(topics, may_create)).await?;
         for mut topic in response.topics {
             let name = topic.name.as_ref().map_or_else(String::new, |name| name.to_string());
             if topic.error_code == ErrorCode::PolicyViolation.code() {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::group_control::call_coordinator;
+use super::group_control::query_coordinator;
 use super::group_offsets::Position;
-use super::items::{Partition, has_code};
+use super::items::Partition;
 use super::record::scan::first_timestamps;
-use super::{AdminClient, AdminError, KafkaError};
+use super::{AdminClient, AdminError};
 use crate::schema::messages::describe_queue::DescribeQueueRequest;
 pub use crate::schema::messages::describe_queue::SharePartitionStatus;
 use crate::types::{CollectBTree, ErrorCode, Ms};
@@ -88,16 +88,9 @@ pub struct Queue {
 /// Returns `None` if the coordinator is Apache Kafka or an older release.
 pub async fn report(client: &AdminClient, group: &str) -> Result<Option<QueueReport>, AdminError> {
     let request = DescribeQueueRequest { group_id: group.to_owned() };
-    let attempts = client.retrying(async || {
-        let response = call_coordinator(client, group, &request).await?;
-        KafkaError::check(response.error_code, None)?;
-        Ok(response)
-    });
-    let response = attempts.await;
-    if has_code(&response, ErrorCode::UnsupportedVersion) {
+    let Some(response) = query_coordinator(client, group, &request, |it| it.error_code).await? else {
         return Ok(None);
-    }
-    let response = response?;
+    };
     let dead_letters = match (response.has_dead_letter_topic, &*response.dead_letter_topic) {
         (false, _) => DeadLetters::NoTopic,
         (true, "") => DeadLetters::Hidden,

@@ -10,13 +10,14 @@
 //! release is registered, and with `GROUP_ID_NOT_FOUND` if the group has no offset for the partition. A record that compaction has
 //! removed is accepted and never delivered, so the caller checks the records of a compacted topic first.
 
-use super::leaders::{awaiting_failover, missing_partition, missing_topic};
+use super::group_control::call_repeatable;
+use super::leaders::{Leaders, awaiting_failover, missing_partition, missing_topic};
 use super::{AdminClient, AdminError, KafkaError, Target};
 pub use crate::schema::messages::redeliver_share_records::OFFSETS_MAX;
 use crate::schema::messages::redeliver_share_records::{
     RedeliverShareRecordsRequest, RedeliverShareRecordsResponse,
 };
-use crate::types::{ErrorCode, Offset, PartitionIndex};
+use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicPartition};
 
 /// One partition of one share group.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +32,7 @@ pub struct SharePartition<'a> {
 pub enum Redelivery {
     /// The group gets the records again, with a new delivery count. That is durable.
     Queued,
-    /// The token was used before this call: by an earlier call with it, by another redelivery, or by a reset of the offsets.
+    /// The token has been used: by an attempt whose response was lost, by another redelivery, or by a reset of the offsets.
     TokenUsed,
     /// Nothing has changed, and the token is still valid for the other offsets.
     Rejected {
@@ -45,21 +46,12 @@ pub enum Redelivery {
 /// The token for the next redelivery.
 pub async fn token(client: &AdminClient, of: SharePartition<'_>) -> Result<i32, AdminError> {
     let attempt = async || {
-        // Only a connection that closes twice, each time after a handshake, shows that the broker lacks the request.
-        match send(client, of, -1, &[]).await {
-            Err(AdminError::Disconnected(_)) => {}
-            result => return result.map_err(awaiting_failover),
-        }
-        match send(client, of, -1, &[]).await {
-            Err(AdminError::Disconnected(_)) if client.metadata(Some(&[])).await.is_ok() => {
-                let why =
-                    "The leader is Apache Kafka or an earlier ottla release, and cannot redeliver records";
-                Err(KafkaError::new(ErrorCode::UnsupportedVersion, why).into())
-            }
-            result => result.map_err(awaiting_failover),
-        }
+        let (leader, request) = request(client, of, -1, &[]).await?;
+        let why = "The leader is Apache Kafka or an earlier ottla release, and cannot redeliver records";
+        let response = call_repeatable(client, leader, &request).await?;
+        checked(response.ok_or_else(|| KafkaError::new(ErrorCode::UnsupportedVersion, why))?)
     };
-    Ok(client.retrying(attempt).await?.state_epoch)
+    Ok(client.retrying(async || attempt().await.map_err(awaiting_failover)).await?.state_epoch)
 }
 
 /// `offsets` are ascending, and at most [`OFFSETS_MAX`].
@@ -69,48 +61,47 @@ pub async fn redeliver(
     token: i32,
     offsets: &[Offset],
 ) -> Result<Redelivery, AdminError> {
-    let mut attempts = 0;
     let attempt = async || {
-        attempts += 1;
-        send(client, of, token, offsets).await.map_err(awaiting_failover)
+        let (leader, request) = request(client, of, token, offsets).await?;
+        checked(client.call_private(Target::Broker(leader), &request).await?)
     };
     let RedeliverShareRecordsResponse { error_code, unsettled, not_in_log, .. } =
-        client.retrying(attempt).await?;
+        client.retrying(async || attempt().await.map_err(awaiting_failover)).await?;
     Ok(match ErrorCode::from_answer(error_code) {
-        // The response to the attempt that used the token was lost.
-        ErrorCode::FencedStateEpoch if attempts > 1 => Redelivery::Queued,
         ErrorCode::FencedStateEpoch => Redelivery::TokenUsed,
         _ if unsettled.is_empty() && not_in_log.is_empty() => Redelivery::Queued,
         _ => Redelivery::Rejected { unsettled, not_in_log },
     })
 }
 
-async fn send(
+/// The request, and the leader to send it to.
+async fn request(
     client: &AdminClient,
     of: SharePartition<'_>,
     state_epoch: i32,
     offsets: &[Offset],
-) -> Result<RedeliverShareRecordsResponse, AdminError> {
+) -> Result<(NodeId, RedeliverShareRecordsRequest), AdminError> {
     let metadata = client.metadata(Some(&[of.topic.to_owned()])).await?;
-    let topic = metadata.topics.first().ok_or_else(|| missing_topic(of.topic))?;
-    KafkaError::check(topic.error_code, None)?;
-    let partition = topic.partitions.iter().find(|it| it.partition_index == of.partition);
-    let leader = partition
-        .ok_or_else(|| missing_partition(of.topic, of.partition, topic.partitions.len()))?
-        .leader_id
-        .0;
-    if leader < 0 {
-        let why = format!("{}-{} has no leader", of.topic, of.partition);
-        return Err(KafkaError::new(ErrorCode::LeaderNotAvailable, why).into());
-    }
+    let topic_id = metadata.topics.first().map(|it| it.topic_id).unwrap_or_default();
+    let leaders = Leaders::from_metadata(metadata)?;
+    let leader = match leaders.partitions(of.topic).count() {
+        0 => return Err(missing_topic(of.topic)),
+        count if of.partition as usize >= count => {
+            return Err(missing_partition(of.topic, of.partition, count));
+        }
+        _ => leaders.of(&TopicPartition { topic: of.topic.into(), partition: of.partition })?,
+    };
     let request = RedeliverShareRecordsRequest {
         group_id: of.group.to_owned(),
-        topic_id: topic.topic_id,
+        topic_id,
         partition: of.partition,
         state_epoch,
         offsets: offsets.to_vec(),
     };
-    let response = client.call_private(Target::Broker(leader), &request).await?;
+    Ok((leader, request))
+}
+
+fn checked(response: RedeliverShareRecordsResponse) -> Result<RedeliverShareRecordsResponse, AdminError> {
     if response.error_code != ErrorCode::FencedStateEpoch.code() {
         KafkaError::check(response.error_code, Some(&response.error_message))?;
     }

@@ -357,7 +357,11 @@ fn dead_letters_wait_without_limit_until_the_group_has_no_topic_for_them() {
         assert_eq!(stored.awaiting_dead_letter, 20, "the next leader would find them");
 
         configure(&mut client, "errors.deadletterqueue.topic.name", "").await;
-        tokio::time::sleep(Duration::from_secs(6)).await;
+        let next_attempt = Instant::now() + Duration::from_secs(6);
+        while status().awaiting_dead_letter > 0 {
+            assert!(Instant::now() < next_attempt, "{:?}", status());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         assert_eq!((status().start, status().dead_letter_failure), (40, None));
     });
 }

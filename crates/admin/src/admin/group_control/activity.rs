@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{AwaitedStep, RebalanceCause, call_coordinator};
-use crate::admin::items::{Partition, has_code};
-use crate::admin::{AdminClient, AdminError, KafkaError};
+use super::{AwaitedStep, RebalanceCause, query_coordinator};
+use crate::admin::items::Partition;
+use crate::admin::{AdminClient, AdminError};
 use crate::schema::messages::describe_group_activity::{
     DescribeGroupActivityRequest, DescribeGroupActivityResponse, GroupHolder, MemberIdentity,
 };
@@ -107,16 +107,8 @@ impl GroupActivity {
 /// Returns `None` if the coordinator is Apache Kafka or an older release.
 pub async fn activity(client: &AdminClient, group: &str) -> Result<Option<GroupActivity>, AdminError> {
     let request = DescribeGroupActivityRequest { group_id: group.to_owned() };
-    let attempts = client.retrying(async || {
-        let response = call_coordinator(client, group, &request).await?;
-        KafkaError::check(response.error_code, None)?;
-        Ok(response)
-    });
-    let response = attempts.await;
-    if has_code(&response, ErrorCode::UnsupportedVersion) {
-        return Ok(None);
-    }
-    Ok(Some(from_response(&response?)))
+    let response = query_coordinator(client, group, &request, |it| it.error_code).await?;
+    Ok(response.as_ref().map(from_response))
 }
 
 fn from_response(response: &DescribeGroupActivityResponse) -> GroupActivity {

@@ -252,11 +252,3 @@ impl ShareConsumer {
 fn responded(leader: NodeId, call: Call) -> BoxFuture<'static, Event> {
     Box::pin(call.map(move |response| Event::Responded(leader, response)))
 }
-
-/// Each worker of a benchmark runs in a task of its own.
-const _: fn(&mut ShareConsumer) -> BoxFuture<'_, ()> = |consumer| {
-    Box::pin(async move {
-        _ = consumer.poll(0, Duration::ZERO).await;
-        consumer.close().await;
-    })
-};
