@@ -23,7 +23,7 @@ use crate::schema::api::share_fetch_request::{AcknowledgementBatch, FetchPartiti
 use crate::schema::api::{AlterShareGroupOffsetsRequest, FindCoordinatorRequest, ShareFetchRequest};
 use crate::share_partition::state::AckType;
 use crate::storage::WaitsFor;
-use crate::types::{NodeId, Offset, Rng};
+use crate::types::{ErrorCode, NodeId, Offset, Rng};
 use crate::wire::batch::batches;
 use crate::wire::records::Records;
 
@@ -53,12 +53,25 @@ struct Job {
     replayed_after: Option<usize>,
 }
 
+/// What the runs have exercised.
+#[derive(Debug, Default)]
+struct Coverage {
+    backoffs: u64,
+    /// The rejections that were confirmed while the dead-letter topic was unavailable.
+    waiting_letters: u64,
+    replays: u64,
+    /// The changes of the queue's leader epoch.
+    failovers: u64,
+}
+
 struct Run<'a> {
     cluster: &'a Scenario,
     seed: u64,
     jobs: RefCell<BTreeMap<Offset, Job>>,
     /// The only replica of the dead-letter topic.
     letter_broker: NodeId,
+    is_letter_topic_disabled: Cell<bool>,
+    coverage: &'a RefCell<Coverage>,
     is_calm: Cell<bool>,
     is_done: Cell<bool>,
 }
@@ -77,7 +90,17 @@ async fn set(
     configs::alter(admin, kind, name, &settings.iter().map(change).collect::<Vec<_>>(), false).await
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(
+        cluster: &'a Scenario,
+        seed: u64,
+        letter_broker: NodeId,
+        coverage: &'a RefCell<Coverage>,
+    ) -> Run<'a> {
+        let (jobs, is_letter_topic_disabled, is_calm, is_done) = Default::default();
+        Run { cluster, seed, jobs, letter_broker, is_letter_topic_disabled, coverage, is_calm, is_done }
+    }
+
     async fn prepare(&self) {
         let (cluster, admin) = (self.cluster, self.cluster.admin(1).await);
         cluster.create_topic("t", &BROKERS).await;
@@ -219,7 +242,7 @@ impl Run<'_> {
 
     /// `error_code` is `None` if the response was lost.
     fn see_verdicts(&self, verdicts: &[(Offset, i16, AckType)], sent: Instant, error_code: Option<i16>) {
-        let is_rejected = error_code == Some(crate::types::ErrorCode::InvalidRecordState.code());
+        let is_rejected = error_code == Some(ErrorCode::InvalidRecordState.code());
         for &(offset, count, kind) in verdicts {
             let mut jobs = self.jobs.borrow_mut();
             let job = jobs.entry(offset).or_default();
@@ -227,6 +250,11 @@ impl Run<'_> {
             match kind {
                 AckType::Accept if error_code == Some(0) => job.accepted_at = Some(Instant::now()),
                 AckType::Release if error_code == Some(0) => job.released = Some((count, sent)),
+                AckType::Reject if error_code == Some(0) => {
+                    let waits =
+                        self.is_letter_topic_disabled.get() || !self.cluster.is_running(self.letter_broker);
+                    self.coverage.borrow_mut().waiting_letters += u64::from(waits);
+                }
                 _ => {}
             }
         }
@@ -241,12 +269,13 @@ impl Run<'_> {
         if let Some((previous, released)) = job.released.filter(|it| it.0 + 1 == count) {
             let wait = ms((BACKOFF_MS << (previous - 1)) - 2);
             assert!(released.elapsed() >= wait, "seed {seed}: {offset} comes after {:?}", released.elapsed());
+            self.coverage.borrow_mut().backoffs += 1;
         }
     }
 
-    /// Replays records once each, as a command that is interrupted and run again does. Returns how many.
-    async fn replay(&self, mut rng: Rng) -> usize {
-        let (admin, mut replayed) = (connect_admin(self.cluster.clients.clone(), &BROKERS).await, 0);
+    /// Replays records once each, as a command that is interrupted and run again does.
+    async fn replay(&self, mut rng: Rng) {
+        let admin = connect_admin(self.cluster.clients.clone(), &BROKERS).await;
         while !self.is_calm.get() {
             sleep(ms(rng.below(3000))).await;
             let Ok(token) = redeliver::token(&admin, QUEUE).await else { continue };
@@ -276,9 +305,8 @@ impl Run<'_> {
                     Ok(Redelivery::Rejected { .. }) | Err(_) => sleep(ms(500)).await,
                 }
             }
-            replayed += offsets.len();
+            self.coverage.borrow_mut().replays += offsets.len() as u64;
         }
-        replayed
     }
 
     async fn inject_faults(&self, mut rng: Rng) {
@@ -300,8 +328,10 @@ impl Run<'_> {
                     cluster.heal();
                 }
                 _ => {
-                    let _ = set(&admin, ConfigKind::Topic, "dlq.g", &[(ENABLED, "false")]).await;
+                    let disabled = set(&admin, ConfigKind::Topic, "dlq.g", &[(ENABLED, "false")]).await;
+                    self.is_letter_topic_disabled.set(disabled.is_ok());
                     sleep(duration * 3).await;
+                    self.is_letter_topic_disabled.set(false);
                     while set(&admin, ConfigKind::Topic, "dlq.g", &[(ENABLED, "true")]).await.is_err() {
                         sleep(ms(200)).await;
                     }
@@ -315,6 +345,18 @@ impl Run<'_> {
         self.is_calm.set(true);
     }
 
+    /// The planted bug: the leader discards the records whose letters wait, because the group loses its dead-letter topic.
+    async fn drop_waiting_letters(&self) {
+        let admin = self.cluster.admin(1).await;
+        set(&admin, ConfigKind::Topic, "dlq.g", &[(ENABLED, "false")]).await.unwrap();
+        self.is_letter_topic_disabled.set(true);
+        while self.coverage.borrow().waiting_letters < 3 {
+            sleep(ms(100)).await;
+        }
+        set(&admin, ConfigKind::Group, "g", &[("errors.deadletterqueue.topic.name", "")]).await.unwrap();
+        self.is_calm.set(true);
+    }
+
     /// The records that are neither accepted nor dead letters.
     fn unfinished(&self) -> Vec<(Offset, Job)> {
         let (letters, jobs) = (self.letters().unwrap_or_default(), self.jobs.borrow());
@@ -325,21 +367,25 @@ impl Run<'_> {
     }
 }
 
-/// Returns the number of replayed records.
-fn run(seed: u64) -> usize {
-    let mut replayed = 0;
+fn run(seed: u64, drops_letters: bool, coverage: &RefCell<Coverage>) {
     with_properties(&BROKERS, PROPERTIES, async |cluster| {
         let mut rng = Rng::new(seed);
-        let letter_broker = BROKERS[rng.below(3) as usize];
-        let (jobs, is_calm, is_done) = Default::default();
-        let run = Run { cluster, seed, jobs, letter_broker, is_calm, is_done };
+        let run = Run::new(cluster, seed, BROKERS[rng.below(3) as usize], coverage);
         Box::pin(run.prepare()).await;
         let workers = join_all([(); 3].map(|()| run.work(rng.split())));
         let rest = async {
-            (replayed, ()) = tokio::join!(run.replay(rng.split()), run.inject_faults(rng.split()));
+            if drops_letters {
+                run.drop_waiting_letters().await;
+            } else {
+                tokio::join!(run.replay(rng.split()), run.inject_faults(rng.split()));
+            }
             let calm_since = Instant::now();
             while !run.unfinished().is_empty() {
-                assert!(calm_since.elapsed() < ms(120_000), "seed {seed}: {:?}", run.unfinished());
+                assert!(
+                    calm_since.elapsed() < ms(120_000),
+                    "seed {seed}: neither accepted nor dead letters: {:?}",
+                    run.unfinished()
+                );
                 sleep(ms(500)).await;
             }
             // A record that comes back after its acceptance would come now.
@@ -351,13 +397,47 @@ fn run(seed: u64) -> usize {
         let token = redeliver::token(&admin, QUEUE).await.unwrap();
         assert!(run.reset_offsets(&admin, 7).await, "seed {seed}: a reset works after redeliveries");
         assert!(redeliver::token(&admin, QUEUE).await.unwrap() > token, "seed {seed}");
+        let leader_epoch = cluster.image(1).topics().partition("t", 0).unwrap().leader_epoch;
+        coverage.borrow_mut().failovers += leader_epoch as u64;
     });
-    replayed
 }
 
 #[test]
 fn every_record_ends_as_accepted_or_as_a_dead_letter() {
     let seeds = std::env::var("OTTLA_QUEUE_SEEDS").map_or(4, |it| it.parse().unwrap());
-    let replayed: usize = (0..seeds).map(|seed| run(crate::run_seed() + seed)).sum();
-    assert!(replayed as u64 >= seeds, "only {replayed} records were replayed");
+    let coverage = RefCell::default();
+    (0..seeds).for_each(|seed| run(crate::run_seed() + seed, false, &coverage));
+    let coverage = coverage.into_inner();
+    println!("{seeds} seeds: {coverage:?}");
+    assert!(coverage.replays >= seeds && coverage.backoffs >= seeds, "{coverage:?}");
+    // A few seeds may draw no fault that hits the leader or the dead-letter topic.
+    assert!(coverage.waiting_letters.min(coverage.failovers) >= seeds / 10, "{coverage:?}");
+}
+
+#[test]
+#[should_panic(expected = "neither accepted nor dead letters")]
+fn a_dropped_dead_letter_is_noticed() {
+    run(0, true, &RefCell::default());
+}
+
+#[test]
+fn a_retry_does_not_take_a_token_that_was_used_otherwise_for_its_own_success() {
+    with_properties(&BROKERS, PROPERTIES, async |cluster| {
+        let coverage = RefCell::default();
+        let run = Run::new(cluster, 0, BROKERS[0], &coverage);
+        Box::pin(run.prepare()).await;
+        let admin = connect_admin(cluster.clients.clone(), &BROKERS).await;
+        let token = redeliver::token(&admin, QUEUE).await.unwrap();
+        let empty = redeliver::redeliver(&admin, QUEUE, token, &[]).await;
+        assert!(
+            matches!(&empty, Err(AdminError::Kafka(it)) if it.code == ErrorCode::InvalidRequest),
+            "{empty:?}"
+        );
+        assert!(run.reset_offsets(&admin, 7).await);
+        // The first attempt goes to the dead leader.
+        let leader = cluster.image(1).topics().partition("t", 0).unwrap().leader;
+        cluster.lose_power(leader).await;
+        assert_eq!(redeliver::redeliver(&admin, QUEUE, token, &[3]).await.unwrap(), Redelivery::TokenUsed);
+        cluster.start(leader).await;
+    });
 }
