@@ -284,6 +284,7 @@ pub(crate) const ALL: &[Scenario] = &[
     queue::ONE_WORKER,
     queue::FIFTY_WORKERS,
     queue::BACKOFF,
+    queue::BACKOFF_WITH_WORK,
     replication::MAX,
     replication::SMALL,
     counts::RECORD,

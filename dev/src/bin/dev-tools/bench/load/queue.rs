@@ -33,6 +33,8 @@ pub(crate) struct Queue {
     partitions: i32,
     /// If set, every tenth record is released at its first delivery.
     has_failures: bool,
+    /// How long a worker takes for each record that it accepts.
+    job_time: Duration,
     /// The records that the broker has confirmed as accepted at their first delivery, and as accepted at a later one.
     pub(crate) accepted: [AtomicU64; 2],
     is_over: AtomicBool,
@@ -44,6 +46,7 @@ impl Queue {
         topic: &Topic,
         group: String,
         backoff_ms: Option<u32>,
+        job_time: Duration,
     ) -> io::Result<Queue> {
         let mut client = Client::connect(address)?;
         client.coordinated(&group)?;
@@ -78,7 +81,7 @@ impl Queue {
         }
         let (partitions, has_failures) = (topic.partitions, backoff_ms.is_some());
         let (accepted, is_over) = Default::default();
-        Ok(Queue { address, group, topic_id, partitions, has_failures, accepted, is_over })
+        Ok(Queue { address, group, topic_id, partitions, has_failures, job_time, accepted, is_over })
     }
 
     /// Runs `workers` while `main` runs. Each worker passes what it has received to `on_delivery`.
@@ -173,6 +176,7 @@ impl Queue {
                     ..FetchPartition::default()
                 });
             }
+            std::thread::sleep(self.job_time * unconfirmed.iter().sum::<u64>() as u32);
         }
         Ok(())
     }

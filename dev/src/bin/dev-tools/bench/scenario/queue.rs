@@ -42,7 +42,14 @@ pub(super) const BACKOFF: Scenario = Scenario {
     about: "50 workers drain a backlog without failures, and while every tenth job backs off once for 100 ms",
     more: &["msg_s", "others_msg_s"],
     less: &["others_cost"],
-    run: backoff,
+    run: |cx| backoff(cx, 1.0, Duration::ZERO),
+};
+
+pub(super) const BACKOFF_WITH_WORK: Scenario = Scenario {
+    name: "queue-backoff-1ms",
+    about: "as queue-backoff, with workers that take 1 ms for each job",
+    run: |cx| backoff(cx, 0.1, Duration::from_millis(1)),
+    ..BACKOFF
 };
 
 /// A topic with jobs, which one new group after another drains.
@@ -51,14 +58,20 @@ struct Backlog<'a> {
     topic: Topic,
     ends: Vec<i64>,
     groups: u32,
+    job_time: Duration,
 }
 
 impl Backlog<'_> {
-    fn create<'a>(cx: &Cx<'_>, broker: &'a Broker) -> io::Result<Backlog<'a>> {
+    fn create<'a>(
+        cx: &Cx<'_>,
+        broker: &'a Broker,
+        gigabytes: f64,
+        job_time: Duration,
+    ) -> io::Result<Backlog<'a>> {
         let topic = broker.topic("backlog", cx.partitions(PARTITIONS), &[])?;
-        load(broker, &topic, JOBS, (4, 2), Until::Bytes(cx.bytes(1.0)))?;
+        load(broker, &topic, JOBS, (4, 2), Until::Bytes(cx.bytes(gigabytes)))?;
         let ends = offsets_of(broker.address(), &topic, -1)?;
-        Ok(Backlog { broker, topic, ends, groups: 0 })
+        Ok(Backlog { broker, topic, ends, groups: 0, job_time })
     }
 
     /// Drains the topic at least once and for at least `duration`. Returns the records accepted at their first delivery, how many there were in
@@ -71,7 +84,7 @@ impl Backlog<'_> {
         while passes == 0 || spent < duration {
             (self.groups, passes) = (self.groups + 1, passes + 1);
             let group = format!("drain-{}", self.groups);
-            let queue = Queue::create(self.broker.address(), &self.topic, group, backoff_ms)?;
+            let queue = Queue::create(self.broker.address(), &self.topic, group, backoff_ms, self.job_time)?;
             let (began, last_delivery) = (Instant::now(), Mutex::new(Duration::ZERO));
             // The last confirmation comes with a fetch that waits in vain, so the time ends with the last first delivery.
             let on_delivery = |delivered: &PartitionData| {
@@ -92,7 +105,7 @@ impl Backlog<'_> {
 
 fn rate_and_latency(cx: &Cx<'_>, workers: i32) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
-    let mut backlog = Backlog::create(cx, &broker)?;
+    let mut backlog = Backlog::create(cx, &broker, 1.0, Duration::ZERO)?;
     backlog.drain(workers, None, cx.warmup)?;
     let window = Window::begin(broker.pid());
     let [records, _, seconds] = backlog.drain(workers, None, cx.window(10))?;
@@ -110,9 +123,9 @@ fn rate_and_latency(cx: &Cx<'_>, workers: i32) -> io::Result<Metrics> {
     Ok(metrics)
 }
 
-fn backoff(cx: &Cx<'_>) -> io::Result<Metrics> {
+fn backoff(cx: &Cx<'_>, gigabytes: f64, job_time: Duration) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
-    let mut backlog = Backlog::create(cx, &broker)?;
+    let mut backlog = Backlog::create(cx, &broker, gigabytes, job_time)?;
     backlog.drain(50, None, cx.warmup)?;
     let [records, _, seconds] = backlog.drain(50, None, cx.window(10))?;
     let window = Window::begin(broker.pid());
@@ -131,7 +144,7 @@ fn backoff(cx: &Cx<'_>) -> io::Result<Metrics> {
 /// Each job carries the time at which it was due. A producer that is late sends the jobs that are due together.
 fn latency(cx: &Cx<'_>, broker: &Broker, workers: i32) -> io::Result<Histogram> {
     let topic = broker.topic("jobs", cx.partitions(PARTITIONS), &[])?;
-    let queue = Queue::create(broker.address(), &topic, "latency".to_owned(), None)?;
+    let queue = Queue::create(broker.address(), &topic, "latency".to_owned(), None, Duration::ZERO)?;
     let (interval, warmup) = (Duration::from_secs_f64(1.0 / cx.rate(500)), cx.warmup);
     let (began, end, seen) = (Instant::now(), warmup + cx.window(10), Mutex::new(Histogram::new()));
     let on_delivery = |delivered: &PartitionData| {
