@@ -15,7 +15,7 @@ from rig.java import Tools  # noqa: E402
 from rig.runbook import Runbook  # noqa: E402
 
 collect_ignore = ["python-package"]  # packages_python.py runs these tests in an environment that has the wheel.
-NEEDS = ("java", "kcat", "kerberos", "prometheus", "minio", "azurite", "browser", "go", "node", "oidc", "network", "disks", "image")
+NEEDS = ("java", "kcat", "curl", "kerberos", "prometheus", "minio", "azurite", "browser", "go", "node", "oidc", "network", "disks", "image")
 
 
 def pytest_addoption(parser):

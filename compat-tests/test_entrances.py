@@ -17,6 +17,7 @@ from rig import places, wire
 from rig.broker import free_port
 from rig.identities import CertificateAuthority
 from rig.prometheus import get, samples
+from rig.rest import Rest, enable_rest
 from rig.schema_registry import Registry, basic, enable_registry, schema_request
 from rig.wait import until
 from test_cli_resources import Cli
@@ -75,6 +76,10 @@ def produce_in_console(user, topic):
     return browser.log_in(method="certificate").status == 303 and browser.post(f"/console/topic/produce?topic={topic}", value="x" * 100).status == 303
 
 
+def produce_over_http(user, topic):
+    return Rest(user.node, tls=user.tls()).post(f"/topics/{topic}/raw", b"x" * 100).status == 200
+
+
 def scrape(user):
     return Browser(user.node, user.tls()).get("/metrics").status == 200
 
@@ -126,6 +131,11 @@ def guess_at_registry(node, tls, headers):
     return Registry(node, basic("alice", "wrong"), tls).request("GET", "/subjects", headers=headers).status
 
 
+@guesses_end_in_429
+def guess_at_rest_api(node, tls, headers):
+    return Rest(node, basic("alice", "wrong"), tls).get("/topics", headers).status
+
+
 def takes_no_password(cluster):
     node = cluster.node(2)
     assert Browser(node, cluster.anonymous_tls).get("/metrics", basic("alice", "wrong")).status == 200, "the header is ignored without SASL"
@@ -160,6 +170,8 @@ ENTRANCES = [
     Entrance("console", "http", lambda user: produce_in_console(user, "open-on-2"), "produce", guess_in_console, ("http/src/http/console/dialer.rs",)),
     Entrance("console-other-broker", "http", lambda user: produce_in_console(user, "open-on-3"), "produce", guess_in_console,
              ("broker/src/api/operations/act_as_user.rs",)),
+    Entrance("rest", "rest", lambda user: produce_over_http(user, "open-on-2"), "produce", guess_at_rest_api),
+    Entrance("rest-other-broker", "rest", lambda user: produce_over_http(user, "open-on-3"), "produce", guess_at_rest_api),
     Entrance("metrics", "http", scrape, None, takes_no_password, ("http/src/http/routes.rs",)),
 ]
 # Source files that match the search for entrances, and why they are none.
@@ -183,8 +195,10 @@ def configure(cluster, node):
         "listener.name.users.plain.sasl.jaas.config": f'{PLAIN_MODULE} user_alice="alice-secret";',
         "http.trusted.proxies": "127.0.0.1",
         "schema.registry.security.protocol": "SSL",
+        "rest.security.protocol": "SSL",
     }
     enable_registry(node)
+    enable_rest(node)
 
 
 def truststore(cluster, *authorities):
@@ -358,7 +372,7 @@ def listening_ports(node):
 def test_the_table_has_every_entrance(cluster):
     node, crates = cluster.node(2), places.PACKAGE / "crates"
     addresses = set(re.findall(r"`([\w.]+\.listener)`", (places.PACKAGE / "docs/reference/configuration.md").read_text()))
-    assert addresses == {"http.listener", "schema.registry.listener"}
+    assert addresses == {"http.listener", "rest.listener", "schema.registry.listener"}
     ports = {node.port, node.users.port, node.internal.port, *(int(node.properties[it].rpartition(":")[2]) for it in addresses)}
     assert listening_ports(node) == ports
     assert listening_ports(cluster.node(1)) == {cluster.node(1).controller_port, Browser(cluster.node(1)).address[1]}

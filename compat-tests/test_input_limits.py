@@ -5,6 +5,7 @@ A request may add ten times its size limit to the broker's memory. Run with `-s 
 import base64
 import contextlib
 import dataclasses
+import gzip
 import http.client
 import json
 import pathlib
@@ -19,6 +20,7 @@ import pytest
 from rig import places, stalls, wire
 from rig.broker import Broker, free_port
 from rig.large_schemas import SHAPES, chains, each, names
+from rig.rest import Rest, enable_rest, media_type
 from rig.schema_registry import CONTENT_TYPE, Registry, basic, enable_registry, schema_request
 from rig.wait import until
 from test_console_security import PLAIN_MODULE, Browser
@@ -58,6 +60,7 @@ class Node(Broker):
                                 "listener.name.users.plain.sasl.jaas.config": f'{PLAIN_MODULE} user_alice="alice-secret";'}
         self.has_login, self.is_reusable = has_login, False
         enable_registry(self)
+        enable_rest(self)
 
     def set_up(self):
         self.start()
@@ -371,6 +374,77 @@ CONSOLE = [
 ]
 
 
+# The REST API
+
+REST_BODY = 16 * MIB
+V3_RECORDS = "/v3/clusters/{cluster}/topics/{topic}/records"
+
+
+def rest_path(route):
+    return route.format(topic="t", partition=0, cluster="c", group="q")
+
+
+def largest_rest_head(method, route):
+    """A stream would not end, so it gets the longest event id instead of a header that is ignored."""
+    is_stream = route.endswith("/stream")
+
+    def request(node, extra):
+        name, headers = "Last-Event-ID" if is_stream else "Padding", {f"h{number}": "" for number in range(98)}
+        size = HEAD + extra - len(http_head(method, rest_path(route), headers | {name: ""}))
+        return over_http(Rest(node).address, method, rest_path(route), headers | {name: "A" * size})
+
+    return Input(f"rest {method} {route}", "head", HEAD, request, "Request Header Fields Too Large", (400,) if is_stream else (200,))
+
+
+def largest_rest_body(route, shape, body, statuses=(200,), content_type="application/json", is_compressed=False):
+    def request(node, extra):
+        # The padding is inside the JSON value, because a v3 body is limited by object.
+        text = body()
+        data, headers = (text[:-1].ljust(REST_BODY + extra - 1) + text[-1]).encode(), {"Content-Type": content_type}
+        assert len(data) == REST_BODY + extra
+        if is_compressed:
+            data, headers = gzip.compress(data, 1), headers | {"Content-Encoding": "gzip"}
+        return over_http(Rest(node).address, "POST", rest_path(route), headers, data)
+
+    return Input(f"rest POST {route}", shape, REST_BODY, request, '"error_code":413', statuses)
+
+
+def items(item, count):
+    return "[" + ",".join([item] * count) + "]"
+
+
+def small_objects():
+    return "[" + chains('{"":', "}", "0", 3_000_000) + "]"
+
+
+def with_schema(schema, value):
+    return lambda: f'{{"value_schema":{json.dumps(schema)},"records":[{{"value":{value()}}}]}}'
+
+
+# For each shape of a v2 request: its format, and its body. A record above max.message.bytes gets 422, but only after it has been encoded.
+V2_BODIES = {
+    "records": ("text", lambda: '{"records":' + items('{"value":"' + "x" * 150 + '"}', 100_000) + "}"),
+    "headers": ("text", lambda: '{"records":' + items('{"headers":' + items('{"key":""}', 1000) + "}", 1500) + "}"),
+    "objects": ("json", lambda: '{"records":[{"value":' + small_objects() + "}]}"),
+    "avro-array": ("avro", with_schema('{"type":"array","items":"int"}', lambda: items("0", 8_000_000))),
+    "protobuf-array": ("protobuf", with_schema('syntax="proto3";message M{repeated M m=1;}', lambda: '{"m":' + items("{}", 5_000_000) + "}")),
+    "jsonschema-objects": ("jsonschema", with_schema('{"type":"array"}', small_objects)),
+}
+REST = [
+    *(largest_rest_head("GET", it) for it in ["/ready", "/openapi.json", "/brokers", "/topics", "/v3/clusters"]),
+    *(largest_rest_head("GET", "/topics/{topic}" + it) for it in ["", "/stream", "/partitions"]),
+    *(largest_rest_head("GET", "/topics/{topic}/partitions/{partition}" + it) for it in ["", "/offsets", "/records", "/stream"]),
+    largest_rest_head("POST", "/queues/{group}/{topic}/receive"),
+    *(largest_rest_body("/topics/{topic}", shape, body, (200, 400, 422), media_type(format)) for shape, (format, body) in V2_BODIES.items()),
+    largest_rest_body("/topics/{topic}/partitions/{partition}", "gzip", V2_BODIES["records"][1], (200,), media_type("text"), is_compressed=True),
+    largest_rest_body("/topics/{topic}/raw", "bytes", lambda: "x", (422,)),
+    largest_rest_body(V3_RECORDS, "objects", lambda: '{"value":{"type":"JSON","data":' + small_objects() + "}}", (422,)),
+    largest_rest_body(V3_RECORDS + ":batch", "entries", lambda: '{"entries":[' + each('{"id":"@' + "x" * 140 + '"}', 100_000, ",") + "]}", (207,)),
+    *(largest_rest_body("/queues/{group}/{topic}/" + it, "receipts", lambda: '{"receipts":' + items('"' + "A" * 33_000 + '"', 500) + "}", (400,))
+      for it in ["accept", "release", "reject", "renew"]),
+]
+
+
 # The private RPCs
 
 UUID, TOPIC_ID = bytes(16), "A" * 21 + "Q"
@@ -521,7 +595,7 @@ RPCS = [
     long_text("RedeliverShareRecords", 10091, b"", bytes(24) + b"\1"),
     long_text("ReportRacks", 10080, bytes(16) + b"\2", b"\1"),
 ]
-INPUTS = [*REGISTRY, *CONSOLE, *RPCS]
+INPUTS = [*REGISTRY, *CONSOLE, *REST, *RPCS]
 
 
 def source(path):
@@ -539,6 +613,9 @@ def test_the_table_has_every_route_and_private_rpc():
     served.add("console GET /console/login")
     for name, path in re.findall(r'(\w+)_PATH: &str = "(/console/.*?)"', console):
         served.add(f"console {'GET' if name == 'CALLBACK' else 'POST'} {path}")
+    # A Rust test compares this document with the route table.
+    paths = json.loads(source("http/src/http/rest/openapi.json"))["paths"]
+    served |= {f"rest {method.upper()} {path}" for path, operations in paths.items() for method in operations if method != "parameters"}
     private = re.search(r"static PRIVATE:.*?\];", source("broker/src/api/registry.rs"), re.S)[0]
     keys = dict(re.findall(r"(\d{5}) => &[\w:]+::(\w+)Request::LAYOUT", source("core/src/schema/requests/mod.rs")))
     assert set(keys.values()) == set(re.findall(r"(\w+)>\(\)", private))

@@ -23,6 +23,7 @@ from rig.load import check, fill, records, under_load
 from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
 from rig.prometheus import enable_http, node_get, scraped
 from rig.remote_storage import EARLIEST_LOCAL, TIERING, list_offset
+from rig.rest import Rest, enable_rest, ok
 from rig.schema_registry import Registry, avro_record, enable_registry
 from rig.wait import until
 
@@ -59,6 +60,7 @@ def broker(request, tmp_path_factory):
     node.store = store
     enable_http(node)
     enable_registry(node)
+    enable_rest(node)
     node.start()
     create_coordinator_topics(node)
     # This waits until the group coordinator has loaded its only partition.
@@ -367,6 +369,17 @@ def test_records_are_validated_against_the_schema_registry(broker, topic):
     valid = struct.pack(">bi", 0, schema_id) + wire.varint(3)
     assert [deliver({"bootstrap.servers": broker.bootstrap}, orders, it) for it in (valid, valid[:-1])] == [0, KafkaError.INVALID_RECORD]
     assert values(broker, orders) == [valid]
+
+
+def test_records_are_produced_read_and_worked_over_http(broker, topic):
+    jobs, rest = topic(), Rest(broker)
+    Site(broker).run(f"configs set --group {jobs} share.auto.offset.reset=earliest")
+    assert ok(rest.post(f"/topics/{jobs}/raw", b"a"))["offset"] == 0
+    rest.write(jobs, "b")
+    with rest.stream(jobs, offset="earliest") as stream:
+        assert stream.values(2) == rest.values(jobs) == ["a", "b"]
+    taken = rest.take(f"{jobs}/{jobs}", 2)
+    assert [it["value"] for it in taken] == ["a", "b"] and ok(rest.settle(f"{jobs}/{jobs}", "accept", *taken))
 
 
 def test_metrics_health_and_console_are_served(broker, topic):

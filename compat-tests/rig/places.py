@@ -49,6 +49,8 @@ def missing(what):
         return "no JDK or no Maven: the Java tools are not installed"
     if what == "kcat" and not shutil.which("kcat"):
         return "kcat is not installed (apt-get install kcat)"
+    if what == "curl" and not all(map(shutil.which, ("curl", "jq"))):
+        return "curl or jq is not installed (apt-get install curl jq)"
     if what == "kerberos" and not all(map(shutil.which, ("krb5kdc", "kadmin.local", "kinit"))):
         return "MIT Kerberos is not installed (apt-get install krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit)"
     if what == "prometheus" and not (PROMETHEUS / "promtool").exists():
