@@ -1,11 +1,11 @@
-"""Runs the code blocks of the README and the getting-started guide, in order, as a reader would.
+"""Runs the code blocks of the README, the getting-started guide and the HTTP guide, in order, as a reader would.
 
 An HTML comment on the line before a block changes how it is treated:
 
 - `<!-- output -->`: each line of the block must appear in the output of the block before it.
 - `<!-- not run: REASON -->`: the block cannot run here. Any other block must be shell or Python, and must succeed.
 
-The examples run with two substitutions: free ports replace 9092 to 9094, and the binary under test replaces `cargo run --all-features --`.
+The examples run with two substitutions: free ports replace 8082 and 9092 to 9094, and the binary under test replaces `cargo run --all-features --`.
 A block that starts a server first stops the previous one, as the pages tell the reader to do.
 """
 
@@ -56,6 +56,7 @@ class Reader:
     def __init__(self, home):
         self.home, self.log, self.server = home, home / "server.log", None
         self.port = free_port(6)  # Three brokers and three controllers.
+        self.rest_port = free_port()
         tools = home / "bin"
         tools.mkdir()
         (tools / "ottla").symlink_to(places.OTTLA.resolve())
@@ -71,9 +72,10 @@ class Reader:
 
     def follow(self, example):
         code = re.sub(r"\b909([234])\b", lambda port: str(self.port + int(port[1]) - 2), example.code)
-        code = code.replace("cargo run --all-features --", "ottla")
+        code = code.replace("cargo run --all-features --", "ottla").replace("localhost:8082", f"localhost:{self.rest_port}")
         if server := SERVER.match(code):
-            output = self.start(shlex.split(code, comments=True), READY_LINES[server[1]])
+            rest = ["-o", f"rest.listener=127.0.0.1:{self.rest_port}", "-o", "rest.listener.fallback=false"] if server[1] == "start" else []
+            output = self.start([*shlex.split(code, comments=True), *rest], READY_LINES[server[1]])
         else:
             output = self.run(example.language, code)
         for line in example.expected:
@@ -134,16 +136,23 @@ def follow(reader, page):
 
 
 @pytest.mark.kcat
+@pytest.mark.curl
 @pytest.mark.ottla_only("the examples start ottla")
 def test_the_readme_works(reader):
     output = follow(reader, "README.md")
     assert READY in output
-    assert output.endswith("\nhello\n")
+    assert re.search(r'\nhello\n\{"topic":"greetings","partition":0,"offset":1,"timestamp":\d+\}\n?\Z', output), output
 
 
 @pytest.mark.ottla_only("the examples start ottla")
 def test_the_getting_started_guide_works(reader):
     assert READY_LINES["dev-cluster"] in follow(reader, "docs/guides/getting-started.md")
+
+
+@pytest.mark.curl
+@pytest.mark.ottla_only("the examples start ottla")
+def test_the_http_guide_works(reader):
+    assert follow(reader, "docs/guides/http.md").count("packed ") == 3
 
 
 @pytest.mark.ottla_only("this is ottla's command line")
