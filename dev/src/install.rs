@@ -51,6 +51,7 @@ pub(crate) fn all() -> Vec<Missing> {
         (FUZZER, || need(&["c++"], &["g++"])),
         ("Python clients", venv),
         ("kcat", kcat),
+        ("curl and jq", || need(&["curl", "jq"], &["curl", "jq"])),
         ("Kerberos", kerberos),
         ("libfaketime", || need(&["faketime"], &["faketime"])),
         ("Prometheus", prometheus),

@@ -1,7 +1,7 @@
 //! Internal to ottla, with no stable API: depend on `ottla` instead.
 //!
-//! It owns what a node serves over HTTP: metrics, health checks, the console and the listener of the schema registry. It changes a
-//! cluster only by requests, and must not know of the order in which a node starts its parts.
+//! It owns what a node serves over HTTP: metrics, health checks, the console, the REST API and the listener of the schema registry. It
+//! changes a cluster only by requests, and must not know of the order in which a node starts its parts.
 
 use ottla_admin::admin;
 #[cfg(feature = "schema-registry")]

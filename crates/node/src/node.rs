@@ -23,6 +23,7 @@ mod monitoring;
 mod quorum_part;
 mod remote_log_client;
 mod remote_topic_deletion;
+mod rest_listener;
 #[cfg(feature = "schema-registry")]
 mod schema_listener;
 #[cfg(feature = "schema-registry")]
@@ -155,6 +156,7 @@ pub struct Node {
     pub reception: Reception,
     monitoring: Monitoring,
     registry_address: Option<String>,
+    rest: Option<rest_listener::RestApi>,
     /// Where clients reach it, with the ports that were really bound.
     endpoints: Vec<Endpoint>,
     /// Those of its parts to its metadata.
@@ -212,6 +214,7 @@ impl Node {
         let monitoring = Monitoring::start(env, setup, &security, &services).await?;
         #[cfg(feature = "schema-registry")]
         let schema_listener = schema_listener::SchemaListener::bind(env, setup).await?;
+        let rest_listener = rest_listener::RestListener::bind(env, setup).await?;
         let vital = to_controllers.vital();
         let quorum = quorum_part::take_part(&vital, setup, &features, publisher.clone()).await?;
         let pool = pool(&to_brokers, &config, &setup.cluster_id);
@@ -273,13 +276,14 @@ impl Node {
             reception.stats = Some(Arc::clone(&monitor.requests));
         }
         if let Some(console) = &monitoring.console {
-            console.attach(reception.console_backend(&to_brokers));
+            console.attach(reception.http_backend(&to_brokers));
         }
         #[cfg(feature = "schema-registry")]
         let registry_address =
             schema_listener.map(|it| it.start(env, &broker, &services, &monitoring.authenticator));
         #[cfg(not(feature = "schema-registry"))]
         let registry_address = None;
+        let rest = rest_listener.map(|it| it.start(env, reception.http_backend(&to_brokers), &monitoring));
         reception.open_vital(to_controller);
         voter_life::begin(&vital, setup, &quorum)?;
         if config.is_controller {
@@ -354,6 +358,7 @@ impl Node {
                 }
             }
             reception.open(to_broker);
+            rest.iter().for_each(|it| it.has_started.give());
             let unregistration = Unregistration {
                 lost: services.unregistered.clone(),
                 close_listeners: reception.stop_clients.clone(),
@@ -373,6 +378,7 @@ impl Node {
             reception,
             monitoring,
             registry_address,
+            rest,
             endpoints: advertised,
             _subscriptions: subscriptions,
             _metadata_lock: metadata_lock,
@@ -394,6 +400,12 @@ impl Node {
     #[doc(hidden)]
     pub fn registry_address(&self) -> Option<&str> {
         self.registry_address.as_deref()
+    }
+
+    /// Where the node serves the REST API, for the log.
+    #[doc(hidden)]
+    pub fn rest_address(&self) -> Option<&str> {
+        self.rest.as_ref().map(|it| it.address.as_str())
     }
 
     /// The metadata as far as this node knows it.
@@ -474,6 +486,9 @@ impl Node {
             self.broker.controller.rest_here().await;
         } else if has_others {
             self.quorum.hand_over().await;
+        }
+        if let Some(rest) = &self.rest {
+            rest.stop().await;
         }
         let deadline = Instant::now() + STOP_ANSWERS;
         self.monitoring.set_state(NodeState::ShuttingDown);

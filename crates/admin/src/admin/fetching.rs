@@ -127,7 +127,7 @@ pub(super) async fn fetch_one(
 
 /// Passes the records from `position` to `end` to `take`, and advances `position`. A record for which `take` returns false stays
 /// unread, as does everything after it. Fails with the reason if a batch cannot be read.
-pub(super) fn read(
+pub fn read(
     data: PartitionData,
     read_committed: bool,
     position: &mut Offset,

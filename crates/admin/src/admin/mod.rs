@@ -34,6 +34,7 @@ pub mod offsets_file;
 mod offsets_topic;
 pub mod partition_states;
 pub mod producer;
+pub mod proxy;
 pub mod queues;
 pub mod quotas;
 pub mod rack_loss;

@@ -45,16 +45,25 @@ struct PartitionQueue {
 
 /// A producer id and its epoch, for idempotent writes.
 pub(super) async fn new_identity(client: &AdminClient) -> Result<(ProducerId, ProducerEpoch), AdminError> {
+    client.retrying(async || try_new_identity(client).await).await
+}
+
+/// One attempt of [`new_identity`]. Unlike that, its future is `Send`.
+pub(super) async fn try_new_identity(
+    client: &AdminClient,
+) -> Result<(ProducerId, ProducerEpoch), AdminError> {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX);
-    let init = client.retrying(async || {
-        let response = client.call(Target::Any, 0..=4, &request).await?;
-        let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
-        let why = is_denied.then_some("a producer needs the Write permission on its topic");
-        KafkaError::check(response.error_code, why)?;
-        Ok((response.producer_id.0, response.producer_epoch))
-    });
-    init.await
+    let response = client.call(Target::Any, 0..=4, &request).await?;
+    let is_denied = response.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+    let why = is_denied.then_some("a producer needs the Write permission on its topic");
+    KafkaError::check(response.error_code, why)?;
+    Ok((response.producer_id.0, response.producer_epoch))
+}
+
+/// The partition that the Java client chooses for a key.
+pub fn partition_of_key(key: &[u8], partitions: usize) -> PartitionIndex {
+    ((murmur2(key) & 0x7fff_ffff) as usize % partitions) as PartitionIndex
 }
 
 pub struct Producer<'a> {
@@ -141,7 +150,7 @@ impl<'a> Producer<'a> {
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) if usize::try_from(partition).is_ok_and(|index| index < count) => partition,
             (Some(partition), _) => return Err(missing_partition(&record.topic, partition, count)),
-            (None, Some(key)) => ((murmur2(key) & 0x7fff_ffff) as usize % count) as i32,
+            (None, Some(key)) => partition_of_key(key, count),
             (None, None) => {
                 if self.sticky_bytes >= self.batch_bytes {
                     (self.sticky_partition, self.sticky_bytes) = (self.sticky_partition + 1, 0);

@@ -44,7 +44,8 @@ impl Broker {
     }
 
     /// The heartbeat response that unfences a broker can arrive before the metadata that gives it its partitions back.
-    fn has_caught_up(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_caught_up(&self) -> bool {
         let is_fenced = self.image().brokers().get(self.config.node_id).is_some_and(|it| it.fenced);
         !self.may_have_stale_metadata() && !is_fenced
     }

@@ -4,7 +4,7 @@ use super::manager::SharePartitions;
 use super::partition::{Phase, SharePartition};
 use super::state::{DeadLetterFailure, QueueStatus, ShareState};
 use crate::coordinator::share::ShareKey;
-use crate::types::ErrorCode;
+use crate::types::{ErrorCode, Offset};
 
 impl SharePartition {
     /// `None` unless the state is loaded.
@@ -18,6 +18,13 @@ impl SharePartition {
         let dead_letter_failure =
             failure.map(|(since, cause)| DeadLetterFailure { for_ms: now - since, cause: cause.clone() });
         Some(QueueStatus { dead_letter_failure, ..status })
+    }
+
+    /// The offset of the first unsettled record. `None` unless the state is loaded.
+    #[doc(hidden)]
+    pub fn start_offset(&self) -> Option<Offset> {
+        let Phase::Active(state) = &self.inner.lock().phase else { return None };
+        Some(state.start())
     }
 }
 

@@ -28,6 +28,7 @@ mod provider_offer;
 mod provider_values;
 mod providers;
 pub mod remote_storage;
+pub mod rest;
 pub mod schema_registry;
 pub mod schema_validation;
 pub mod setup;

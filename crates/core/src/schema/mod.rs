@@ -36,6 +36,7 @@ pub mod remote_log;
 pub mod requests;
 pub mod responses;
 pub mod restore;
+pub mod sessionless_share;
 pub mod share_state;
 pub mod transactions;
 

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use super::LISTENER_NAME;
 use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
 use super::client_listeners::CertificateIdentity;
+use super::connection_state::ConnectionState;
 use super::login_limit::ATTEMPT_INTERVAL;
 use crate::security::acl::{Operation, Resource};
 use crate::security::authorizer::{AuthorizationContext, Purpose};
@@ -24,6 +25,7 @@ pub(super) struct Client {
     pub(super) certificate: Option<CertificateIdentity>,
     /// See [`Handshake::skips_tls`](super::authenticator::Handshake::skips_tls).
     pub(super) skips_tls: bool,
+    pub(super) connection: Arc<ConnectionState>,
 }
 
 impl Client {
@@ -45,7 +47,7 @@ async fn authenticate(
     let Some(sasl) = authenticator.listener().and_then(|it| it.sasl.clone()) else {
         return client.principal_without_login().ok_or(LoginError::Rejected);
     };
-    authenticator.log_in_with_header(client.peer, &[sasl], authorization).await
+    Ok(authenticator.log_in_with_header(client.peer, &[sasl], authorization).await?.principal)
 }
 
 /// Asks the node's authorizer, if it has one.

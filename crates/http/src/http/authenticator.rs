@@ -124,7 +124,6 @@ impl Authenticator {
     }
 
     /// The authenticator of another listener. It shares the limits, so that a second port allows no additional guesses.
-    #[cfg(feature = "schema-registry")]
     pub(super) fn for_listener(
         &self,
         listener_name: &'static str,
@@ -149,7 +148,7 @@ impl Authenticator {
         peer: SocketAddr,
         servers: &[Arc<SaslServer>],
         authorization: Option<&HeaderValue>,
-    ) -> Result<Principal, LoginError> {
+    ) -> Result<Login, LoginError> {
         let header = authorization.ok_or(LoginError::Rejected)?.to_str().unwrap_or_default();
         let (scheme, value) = header.split_once(' ').unwrap_or_default();
         let decoded = base64::engine::general_purpose::STANDARD.decode(value.trim()).unwrap_or_default();
@@ -163,7 +162,7 @@ impl Authenticator {
                 Credential::Unusable("the Authorization header has neither Basic nor Bearer credentials"),
             ),
         };
-        Ok(self.log_in(peer, entrance, servers, credential).await?.principal)
+        self.log_in(peer, entrance, servers, credential).await
     }
 
     /// Runs the TLS handshake if the listener has TLS.

@@ -19,7 +19,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::access::Client;
 use super::authenticator::Handshake;
+use super::client_listeners::CertificateIdentity;
+use super::connection_state::{ConnectionState, Drain};
 use super::first_head::{self, HEAD_BYTES_MAX, HeadBudget, HeadCharge, Rewound};
+use super::write_timeout::WriteTimeout;
 use super::{Authenticator, TrustedProxies};
 use crate::config::http::HttpEndpoint;
 use crate::env::http_io::HttpTimer;
@@ -30,18 +33,31 @@ use crate::env::{Conn, Env, Listener, Signal};
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this a connection closes once its response is written, and after as long again in any case.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+/// For persistent connections. Load balancers close theirs after 60 s, and must do so first, or a request can meet a closing connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a persistent connection keeps the verdict on its certificate, which costs signature checks.
+const IDENTITY_LIFETIME: Duration = Duration::from_secs(1);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What a listener serves, and to how many clients.
 pub struct HttpService {
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) respond: Box<dyn Fn(Client, Request) -> BoxFuture<'static, Response> + Send + Sync>,
-    /// Beyond this, a new connection closes the oldest, so that idle clients cannot lock others out.
+    /// Beyond this, a new connection closes the oldest idle one, or else the oldest, so that idle clients cannot lock others out.
     pub(super) connections_max: usize,
     /// A younger connection is not closed for a new one, which waits instead.
     pub(super) eviction_age_min: Duration,
     /// Whether connections may use the file descriptors that are kept for health checks.
     pub(super) serves_probes: bool,
+    /// If set, a connection has no lifetime. It lasts while its client makes progress, until the service is drained.
+    pub(super) persistent_until: Option<Drain>,
+}
+
+struct OpenConnection {
+    opened: Instant,
+    state: Arc<ConnectionState>,
+    task: JoinHandle<()>,
 }
 
 /// A bound socket.
@@ -76,12 +92,14 @@ impl HttpListener {
         }
         let (service, proxies, tasks) = (Arc::new(service), Arc::new(proxies), env.tasks.clone());
         env.tasks.spawn("HTTP listener", async move {
-            let mut connections = VecDeque::<(Instant, JoinHandle<()>)>::new();
+            let (mut connections, mut prune_at) = (VecDeque::<OpenConnection>::new(), 0);
             let heads = Arc::new(HeadBudget::default());
+            let draining = service.persistent_until.clone().unwrap_or_default().begun.token();
             loop {
                 let accepted = tokio::select! {
                     biased;
-                    () = stop.cancelled() => return connections.iter().for_each(|(_, it)| it.abort()),
+                    () = stop.cancelled() => return connections.iter().for_each(|it| it.task.abort()),
+                    () = draining.cancelled() => return,
                     accepted = self.listener.accept() => accepted,
                 };
                 let Ok(conn) = accepted else {
@@ -89,21 +107,31 @@ impl HttpListener {
                     sleep(ACCEPT_BACKOFF).await;
                     continue;
                 };
-                connections.retain(|(_, connection)| !connection.is_finished());
-                if connections.len() >= service.connections_max
-                    && let Some((opened, mut oldest)) = connections.pop_front()
-                    && timeout_at(opened + service.eviction_age_min, &mut oldest).await.is_err()
-                {
-                    oldest.abort();
+                if connections.len() >= prune_at {
+                    connections.retain(|it| !it.task.is_finished());
+                    prune_at = (connections.len() + connections.len() / 8).min(service.connections_max);
                 }
-                let serving =
-                    serve(conn, Arc::clone(&service), Arc::clone(&proxies), HeadCharge::new(&heads));
-                let connection = tasks.spawn("HTTP connection", async move {
+                if connections.len() >= service.connections_max
+                    && let Some(mut oldest) =
+                        connections.remove(connections.iter().position(|it| it.state.is_idle()).unwrap_or(0))
+                    && timeout_at(oldest.opened + service.eviction_age_min, &mut oldest.task).await.is_err()
+                {
+                    oldest.task.abort();
+                }
+                let state = Arc::<ConnectionState>::default();
+                let serving = serve(
+                    conn,
+                    Arc::clone(&service),
+                    Arc::clone(&proxies),
+                    HeadCharge::new(&heads),
+                    Arc::clone(&state),
+                );
+                let task = tasks.spawn("HTTP connection", async move {
                     if let Err(error) = serving.await {
                         tracing::debug!("An HTTP connection failed: {error}");
                     }
                 });
-                connections.push_back((Instant::now(), connection));
+                connections.push_back(OpenConnection { opened: Instant::now(), state, task });
             }
         });
     }
@@ -114,13 +142,14 @@ async fn serve(
     service: Arc<HttpService>,
     proxies: Arc<TrustedProxies>,
     mut charge: HeadCharge,
+    state: Arc<ConnectionState>,
 ) -> io::Result<()> {
     let (peer, evicted) = (conn.peer_addr()?, Arc::clone(&charge.evicted));
     // The boxes keep the state of the handshake and of hyper out of a connection that waits for its first head.
     let serving = async move {
         let (conn, handshake) = Box::pin(timeout(HEAD_TIMEOUT, service.authenticator.accept(conn))).await??;
         let conn = timeout(HEAD_TIMEOUT, first_head::read(conn, &mut charge)).await??;
-        Box::pin(serve_requests(conn, peer, handshake, service, proxies, charge)).await
+        Box::pin(serve_requests(conn, peer, handshake, service, proxies, charge, state)).await
     };
     tokio::select! {
         biased;
@@ -136,11 +165,22 @@ async fn serve_requests(
     service: Arc<HttpService>,
     proxies: Arc<TrustedProxies>,
     charge: HeadCharge,
+    state: Arc<ConnectionState>,
 ) -> io::Result<()> {
-    let charge = Mutex::new(Some(Arc::new(charge)));
+    let (charge, drain) = (Mutex::new(Some(Arc::new(charge))), service.persistent_until.clone());
+    let identity = Mutex::new(None::<(Instant, Option<CertificateIdentity>)>);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        let certificate = certificate.as_ref().and_then(|it| service.authenticator.identify(it));
-        let client = Client { peer: proxies.client_of(peer, request.headers()), certificate, skips_tls };
+        let certificate = certificate.as_ref().and_then(|certificate| {
+            let mut identity = identity.lock();
+            identity
+                .take_if(|(at, _)| service.persistent_until.is_none() || at.elapsed() >= IDENTITY_LIFETIME);
+            identity
+                .get_or_insert_with(|| (Instant::now(), service.authenticator.identify(certificate)))
+                .1
+                .clone()
+        });
+        let peer = proxies.client_of(peer, request.headers());
+        let client = Client { peer, certificate, skips_tls, connection: Arc::clone(&state) };
         if let Some(charge) = charge.lock().take() {
             request.extensions_mut().insert(charge);
         }
@@ -148,12 +188,28 @@ async fn serve_requests(
         async move { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
-    // Health checks that use nc close their sending side after the request.
-    builder.timer(HttpTimer).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX).half_close(true);
-    let mut connection = pin!(builder.serve_connection(conn, service));
-    if let Ok(result) = timeout(CONNECTION_LIFETIME, connection.as_mut()).await {
-        return result.map_err(io::Error::other);
+    builder.timer(HttpTimer).max_buf_size(HEAD_BYTES_MAX);
+    let write_timeout = if drain.is_some() {
+        // The end of the input cancels the request, which may be waiting for records.
+        builder.header_read_timeout(IDLE_TIMEOUT).half_close(false);
+        WRITE_TIMEOUT
+    } else {
+        // Health checks that use nc close their sending side after the request.
+        builder.header_read_timeout(HEAD_TIMEOUT).half_close(true);
+        2 * CONNECTION_LIFETIME
+    };
+    let mut connection = pin!(builder.serve_connection(WriteTimeout::new(conn, write_timeout), service));
+    let _tracked = drain.as_ref().map(Drain::track);
+    let is_over = async {
+        match &drain {
+            Some(drain) => drain.begun.token().cancelled().await,
+            None => sleep(CONNECTION_LIFETIME).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        result = connection.as_mut() => return result.map_err(io::Error::other),
+        () = is_over => connection.as_mut().graceful_shutdown(),
     }
-    connection.as_mut().graceful_shutdown();
     timeout(CONNECTION_LIFETIME, connection).await?.map_err(io::Error::other)
 }

@@ -1,4 +1,4 @@
-//! Decides whether the console or the schema registry requires a login, and which credentials it accepts.
+//! Decides whether the console or an API requires a login, and which credentials it accepts.
 
 use std::sync::Arc;
 

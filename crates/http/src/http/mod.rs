@@ -1,13 +1,18 @@
-//! The HTTP listeners of a node: one with the console, `/metrics` and the health checks, and one with the schema registry.
+//! The HTTP listeners of a node: one with the console, `/metrics` and the health checks, one with the schema registry, and one with the
+//! [`rest`] API.
 //!
 //! [`listener`] accepts connections and bounds them, [`access`] authenticates and authorizes requests with the node's own mechanisms and
-//! ACLs, and [`routes`] serves them. The [`console`] has its own sessions and guards. The [`authenticator`] checks the credentials of both,
-//! by the rules of the [`client_listeners`].
+//! ACLs, and [`routes`] serves them. The [`console`] has its own sessions and guards, and the two APIs share an [`api_login`]. The
+//! [`authenticator`] checks the credentials of all, by the rules of the [`client_listeners`].
 
 mod access;
+mod api_login;
 mod authenticator;
 mod client_listeners;
+mod client_pool;
+mod connection_state;
 mod console;
+mod dialer;
 mod first_head;
 mod listener;
 mod login_limit;
@@ -15,19 +20,22 @@ mod login_methods;
 mod optional_security;
 mod optional_tls;
 mod proxies;
-#[cfg(feature = "schema-registry")]
-mod registry_body;
+mod request_body;
+mod rest;
 mod routes;
 #[cfg(feature = "schema-registry")]
 mod schema_registry;
-#[cfg(feature = "schema-registry")]
 mod shared_bytes;
 mod unsent;
+mod write_timeout;
 
 pub use authenticator::Authenticator;
-pub use console::{Backend, Console, SingleSignOn};
+pub use connection_state::Drain;
+pub use console::{Console, SingleSignOn};
+pub use dialer::Backend;
 pub use listener::HttpListener;
 pub use proxies::TrustedProxies;
+pub use rest::rest_service;
 pub use routes::monitoring_service;
 #[cfg(feature = "schema-registry")]
 pub use schema_registry::registry_service;

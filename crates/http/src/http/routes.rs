@@ -60,6 +60,7 @@ pub fn monitoring_service(
         connections_max: CONNECTIONS_MAX,
         eviction_age_min: Duration::ZERO,
         serves_probes: true,
+        persistent_until: None,
     }
 }
 

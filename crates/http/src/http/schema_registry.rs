@@ -13,21 +13,20 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::access::Client;
-use super::authenticator::{Authenticator, BASIC_CHALLENGE, LoginError};
-use super::console::guards::{check_host, check_origin, is_local};
+use super::api_login::ApiLogin;
+use super::authenticator::{Authenticator, BASIC_CHALLENGE};
+use super::console::guards::{check_host, check_origin};
 use super::first_head::HeadCharge;
 use super::listener::HttpService;
 use super::login_limit::ATTEMPT_INTERVAL;
-use super::login_methods::{LoginMethods, requires_login};
 use super::optional_security::OptionalSecurity;
-use super::registry_body::{self, SMALL_BODY_BYTES};
+use super::request_body::{self, BodyError, BodyLimits, SMALL_BODY_BYTES};
 use super::shared_bytes::{Owner, SharedBytes};
 use super::unsent::Unsent;
 use crate::api::{Broker, Services};
 use crate::config::schema_registry::{LISTENER_NAME, RegistryListenerSettings};
 use crate::schema_registry::rest::{self, Caller, RestResponse};
 use crate::schema_registry::state::RegistryError;
-use crate::security::Principal;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const OPTIONAL_KEY: &str = "schema.registry.security.optional";
@@ -41,17 +40,12 @@ const SHARE_BYTES: usize = BUDGET_BYTES / 4;
 /// A connection stays open for 30 s after its last request has begun.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
-const NEEDS_TLS: &str = "This connection is not encrypted, so the registry accepts no credentials on it. Set \
-                         schema.registry.security.protocol to SSL or SASL_SSL. Behind a proxy that terminates TLS, set \
-                         schema.registry.allow.plaintext.login=true";
-const NO_METHOD: &str = "This cluster is secured, but the registry cannot authenticate this client. It needs a client listener with \
-                         SCRAM, PLAIN or OAUTHBEARER, or a client certificate, schema.registry.security.protocol=SSL and \
-                         listener.name.registry.ssl.client.auth";
+const BODY_LIMITS: BodyLimits =
+    BodyLimits { bytes_max: rest::BODY_BYTES_MAX, allows_slow_senders: false, memory_wait: REQUEST_TIMEOUT };
 
 struct RegistryServer {
-    broker: Arc<Broker>,
     services: Arc<Services>,
-    authenticator: Arc<Authenticator>,
+    login: ApiLogin,
     settings: RegistryListenerSettings,
     request_bytes: Arc<SharedBytes>,
     unsent_bytes: Arc<SharedBytes>,
@@ -67,19 +61,25 @@ pub fn registry_service(
     let optional =
         OptionalSecurity::of(OPTIONAL_KEY, &broker.layers.load(), &broker.config, &authenticator.security);
     let server = Arc::new(RegistryServer {
-        broker: Arc::clone(broker),
         services: Arc::clone(services),
-        authenticator: authenticator.for_listener(LISTENER_NAME, optional),
+        login: ApiLogin {
+            broker: Arc::clone(broker),
+            authenticator: authenticator.for_listener(LISTENER_NAME, optional),
+            names: ("the registry", "schema.registry"),
+            accepts_remote_login: settings.accepts_remote_login,
+            reuse_time: Duration::ZERO,
+        },
         settings,
         request_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
         unsent_bytes: SharedBytes::new(BUDGET_BYTES, SHARE_BYTES),
     });
     HttpService {
-        authenticator: Arc::clone(&server.authenticator),
+        authenticator: Arc::clone(&server.login.authenticator),
         respond: Box::new(move |client, request| Box::pin(Arc::clone(&server).serve(client, request))),
         connections_max: CONNECTIONS_MAX,
         eviction_age_min: EVICTION_AGE_MIN,
         serves_probes: false,
+        persistent_until: None,
     }
 }
 
@@ -97,7 +97,7 @@ impl RegistryServer {
                 Err(RegistryError::new(RegistryError::TIMEOUT, why))
             });
         if result.as_ref().is_err_and(|error| ![408, RegistryError::TIMEOUT].contains(&error.code)) {
-            registry_body::discard(body).await;
+            request_body::discard(body, rest::BODY_BYTES_MAX).await;
         }
         let (status, body) =
             self.charge(result.unwrap_or_else(RestResponse::from), owner.as_ref().unwrap_or(&None));
@@ -123,18 +123,24 @@ impl RegistryServer {
             .services
             .schema_registry()
             .ok_or_else(|| RegistryError::new(503, "The broker is starting"))?;
-        let (principal, has_logged_in) = self.authenticate(client, &head.headers).await?;
+        let login = self.login.authenticate(client, &head.headers).await;
+        let (principal, login) = login.map_err(|(status, why)| RegistryError::new(status.into(), why))?;
         let caller = Caller {
             principal,
-            security: Arc::clone(&self.authenticator.security),
+            security: Arc::clone(&self.login.authenticator.security),
             address: client.peer.ip().to_canonical(),
             api_key: -1,
             listener: LISTENER_NAME.into(),
             client_id: "".into(),
         };
         head.extensions.remove::<Arc<HeadCharge>>();
-        let owner = owner.insert(has_logged_in.then(|| Arc::clone(caller.principal.text())));
-        let (body, _reservation) = registry_body::read(body, &self.request_bytes, owner).await?;
+        let owner = owner.insert(login.map(|_| Arc::clone(caller.principal.text())));
+        let (body, _reservation) = request_body::read(body, &self.request_bytes, owner, BODY_LIMITS)
+            .await
+            .map_err(|error| match error {
+                BodyError::TooLarge => rest::body_too_large(rest::BODY_BYTES_MAX),
+                other => RegistryError::new(other.status().into(), other.to_string()),
+            })?;
         let target = head.uri.path_and_query().map_or("/", |it| it.as_str());
         Ok(rest::handle(registry, caller, head.method.as_str(), target, body).await)
     }
@@ -169,53 +175,6 @@ impl RegistryServer {
             ));
         }
         Ok(())
-    }
-
-    /// Returns the client's principal, and whether it has logged in.
-    async fn authenticate(
-        &self,
-        client: &Client,
-        headers: &HeaderMap,
-    ) -> Result<(Principal, bool), RegistryError> {
-        if !requires_login(&self.broker, &self.authenticator) {
-            return Ok((
-                client.principal_without_login().unwrap_or_else(|| Principal::user("ANONYMOUS")),
-                false,
-            ));
-        }
-        match self.log_in(client, headers).await {
-            Ok(principal) => Ok((principal, true)),
-            // An open registry ignores credentials, so its clients may have wrong ones.
-            Err(error) => Ok((self.authenticator.admit_without_login(client.peer).ok_or(error)?, false)),
-        }
-    }
-
-    async fn log_in(&self, client: &Client, headers: &HeaderMap) -> Result<Principal, RegistryError> {
-        if (!self.settings.accepts_remote_login || client.skips_tls) && !is_local(client.peer.ip(), headers) {
-            return Err(RegistryError::new(403, NEEDS_TLS));
-        }
-        let methods = LoginMethods::of(&self.broker, &self.authenticator, client);
-        if methods.is_empty() {
-            let rejection = client.certificate.as_ref().and_then(|it| it.principal.as_ref().err());
-            let why =
-                rejection.map_or_else(|| NO_METHOD.to_owned(), |why| format!("Authentication failed: {why}"));
-            return Err(RegistryError::new(403, why));
-        }
-        let authorization = headers.get(header::AUTHORIZATION).filter(|_| !methods.servers.is_empty());
-        if let (None, Some(principal)) = (authorization, methods.certificate) {
-            return Ok(principal);
-        }
-        let login = self.authenticator.log_in_with_header(client.peer, &methods.servers, authorization).await;
-        login.map_err(|error| match error {
-            LoginError::Rejected => RegistryError::new(
-                401,
-                "Authentication failed: send a valid user and password, or a bearer token",
-            ),
-            LoginError::Limited => RegistryError::new(
-                429,
-                "Too many logins from this address have failed. Passwords are not checked for now",
-            ),
-        })
     }
 
     /// Counts a response against the budget until it is written. Waiting for the budget would hold the memory anyway.

@@ -61,6 +61,14 @@ impl SharedBytes {
         Arc::new(SharedBytes { bytes_max, share_bytes, state: watch::Sender::new(State::default()) })
     }
 
+    /// True unless the budget, or the share of `owner`, is used up.
+    pub(super) fn has_room(&self, owner: &Owner, bytes: usize) -> bool {
+        let state = self.state.borrow();
+        let own = state.by_owner.get(owner).filter(|_| owner.is_some()).map_or(0, |it| it.bytes);
+        let fits = |used: usize, bytes_max: usize| used == 0 || used + bytes <= bytes_max;
+        fits(state.total.bytes, self.bytes_max) && fits(own, self.share_bytes)
+    }
+
     /// An empty reservation.
     pub(super) fn reservation(self: &Arc<Self>, owner: &Owner) -> Reservation {
         let mut id = 0;
@@ -96,6 +104,17 @@ impl Reservation {
             self.bytes += bytes;
         }
         is_admitted
+    }
+
+    /// Counts `bytes` in total, whatever the limits are, for memory that is already allocated and cannot be given up.
+    pub(super) fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.budget.state.send_if_modified(|state| {
+            let own = state.by_owner.entry(self.owner.clone()).or_default();
+            own.bytes = own.bytes - before + bytes;
+            state.total.bytes = state.total.bytes - before + bytes;
+            bytes < before
+        });
     }
 
     pub(super) async fn grow(&mut self, bytes: usize) {

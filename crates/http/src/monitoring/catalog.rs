@@ -129,6 +129,12 @@ metrics! {
         /// Partitions whose leader is retrying after an error.
         MIRROR_RETRYING: Gauge "ottla_mirror_retrying_partitions" [mirror, topic];
     }
+    "REST API" "These series exist on a broker with a [REST listener](rest-api.md)." {
+        /// HTTP requests by the template of their path, which is `other` for an unknown one, and the status of their response.
+        REST_REQUESTS: Counter "ottla_rest_requests_total" [route, status];
+        /// Long polls and streams in progress.
+        REST_WAITING: Gauge "ottla_rest_waiting_requests" [];
+    }
     "Schema registry" "The first series exists for topics whose records this broker has [validated](../guides/record-validation.md), and the others once it has used the registry." {
         /// Records by the result of schema validation: `valid`, `invalid` or `unchecked`. A retried batch can count again.
         VALIDATED_RECORDS: Counter "ottla_schema_validation_records_total" [topic, result];

@@ -12,6 +12,7 @@ pub(crate) mod health;
 mod in_sync;
 mod lag;
 mod log_sizes;
+mod rest_stats;
 mod snapshot;
 mod transactions;
 mod trial;
@@ -26,6 +27,7 @@ use self::findings::Findings;
 use self::in_sync::InSyncCheck;
 use self::lag::Lag;
 use self::log_sizes::LogSizes;
+pub use self::rest_stats::RestStats;
 use self::snapshot::Snapshot;
 use self::transactions::TransactionsReport;
 use self::window::Window;
@@ -50,6 +52,8 @@ pub struct Monitor {
     pub(crate) security: Arc<NodeSecurity>,
     pub(crate) services: Arc<Services>,
     pub requests: Arc<RequestStats>,
+    /// Set on a broker that serves the REST API.
+    pub rest: OnceLock<Arc<RestStats>>,
     state: Mutex<NodeState>,
     /// Set once the log directories are open.
     broker: OnceLock<Arc<Broker>>,
@@ -72,6 +76,7 @@ impl Monitor {
             security,
             services,
             requests: Arc::new(RequestStats::new(env.seeds.rng())),
+            rest: OnceLock::new(),
             state: Mutex::new(NodeState::Starting),
             broker: OnceLock::new(),
             trial: OnceLock::new(),

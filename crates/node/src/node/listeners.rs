@@ -187,12 +187,15 @@ impl Reception {
         }
     }
 
-    /// What the console needs to send requests to this node, and through `to_brokers` to the others.
-    pub(super) fn console_backend(&self, to_brokers: &Env) -> crate::http::Backend {
+    /// What the console and the REST API need to send requests to this node, and through `to_brokers` to the others.
+    pub(super) fn http_backend(&self, to_brokers: &Env) -> crate::http::Backend {
         crate::http::Backend {
             broker: Arc::clone(&self.broker),
             connections: Arc::new(self.settings.clone()),
             to_brokers: Arc::clone(&to_brokers.net),
+            security: Arc::clone(&self.security),
+            services: Arc::clone(&self.services),
+            stats: self.stats.clone(),
         }
     }
 

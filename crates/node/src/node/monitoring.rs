@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::NodeError;
 use crate::api::Services;
 use crate::config::http::{HttpEndpoint, HttpSettings};
+use crate::config::rest::{self, RestSettings};
 use crate::config::schema_registry::{self, RegistryListenerSettings};
 use crate::config::{SecurityProtocol, Setup};
 use crate::env::Env;
@@ -21,8 +22,7 @@ use crate::security::{ListenerConfig, NodeSecurity};
 pub(super) struct Monitoring {
     pub(super) monitor: Option<Arc<Monitor>>,
     pub(super) console: Option<Arc<Console>>,
-    /// The listener of the schema registry shares its login limits.
-    #[cfg_attr(not(feature = "schema-registry"), allow(dead_code))]
+    /// The listeners of the schema registry and the REST API share its login limits.
     pub(super) authenticator: Arc<Authenticator>,
 }
 
@@ -84,7 +84,8 @@ pub(super) fn http_protocols(
 ) -> Result<impl Iterator<Item = (&'static str, SecurityProtocol)>, NodeError> {
     let http = settings(setup)?.map(|it| (LISTENER_NAME, it.endpoint.protocol));
     let registry = registry_settings(setup)?.map(|it| (schema_registry::LISTENER_NAME, it.endpoint.protocol));
-    Ok(http.into_iter().chain(registry))
+    let rest = rest_settings(setup)?.map(|it| (rest::LISTENER_NAME, it.endpoint.protocol));
+    Ok(http.into_iter().chain(registry).chain(rest))
 }
 
 /// Reads the settings of the console's OpenID Connect provider, without contacting it.
@@ -112,6 +113,10 @@ fn settings(setup: &Setup) -> Result<Option<HttpSettings>, NodeError> {
 pub(super) fn registry_settings(setup: &Setup) -> Result<Option<RegistryListenerSettings>, NodeError> {
     RegistryListenerSettings::read(&setup.layers, &setup.config)
         .map_err(|error| invalid(schema_registry::LISTENER_KEY, &error))
+}
+
+pub(super) fn rest_settings(setup: &Setup) -> Result<Option<RestSettings>, NodeError> {
+    RestSettings::read(&setup.layers, &setup.config).map_err(|error| invalid(rest::LISTENER_KEY, &error))
 }
 
 fn invalid(key: &str, error: &dyn Display) -> NodeError {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::format::{FormatOptions, Voters, format, was_cut_short};
 use super::{CliError, Environment, hide_provider_values, overrides, read_with_provider_values, warnings};
-use crate::config::{BrokerConfig, ConfigWarning, Endpoint, Layers, LogDirectory, Props, ProviderValues, Setup, remote_storage, schema_registry, system_properties, topic_policy};
+use crate::config::{BrokerConfig, ConfigWarning, Endpoint, Layers, LogDirectory, Props, ProviderValues, Setup, remote_storage, rest, schema_registry, system_properties, topic_policy};
 use crate::config::broker::security_check;
 use crate::config::directories::{DirectoryError, Ensemble, MetaProperties, is_untouched, new_directory_id};
 use crate::config::endpoint::split_host_port;
@@ -234,6 +234,7 @@ fn developer_defaults(port: u16, data_dir: &Path) -> Result<Props, CliError> {
     let mut props =
         defaults.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_btree();
     schema_registry::listen_on_loopback(&mut props, schema_registry::DEFAULT_PORT);
+    rest::listen_on_loopback(&mut props, rest::DEFAULT_PORT);
     Ok(props)
 }
 

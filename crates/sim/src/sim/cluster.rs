@@ -181,7 +181,7 @@ impl Cluster {
         let member = |id: NodeId| {
             let mut machine = Machine::in_cluster(options, id, &cluster_id, &net, rng.split());
             // Another task would change the schedules of the seeds that tests name.
-            machine.set(&["schema.registry.listener="]);
+            machine.set(&["schema.registry.listener=", "rest.listener="]);
             plan.iter().for_each(|plan| episodes::configure(&mut machine, options, plan));
             security.iter().for_each(|security| security.configure(&mut machine));
             TieringPlan::of(&options.base).iter().for_each(|tiering| tiering.configure(&mut machine));

@@ -18,7 +18,7 @@ impl RecordPart {
         if self == RecordPart::Key { "key" } else { "value" }
     }
 
-    pub(crate) fn of<'a>(self, record: &StoredRecord<'a>) -> Option<&'a [u8]> {
+    pub fn of<'a>(self, record: &StoredRecord<'a>) -> Option<&'a [u8]> {
         if self == RecordPart::Key { record.key } else { record.value }
     }
 

@@ -46,7 +46,7 @@ pub struct RecordDecoder {
     problem: RefCell<Option<AdminError>>,
 }
 
-pub(super) fn header_name(part: RecordPart) -> &'static [u8] {
+pub fn header_name(part: RecordPart) -> &'static [u8] {
     if part == RecordPart::Key { KEY_HEADER.as_bytes() } else { VALUE_HEADER.as_bytes() }
 }
 

@@ -1,13 +1,13 @@
 //! Reaches a registry through HTTP or HTTPS, with the client properties of Confluent's serializers. No error contains a credential.
 
-use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use hyper::Request;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -102,7 +102,7 @@ pub struct HttpTransport {
     client: Arc<dyn HttpClient>,
     endpoints: Vec<Endpoint>,
     /// The index of the endpoint in use. It moves on after a failure.
-    current: Cell<usize>,
+    current: AtomicUsize,
 }
 
 impl HttpTransport {
@@ -125,11 +125,11 @@ impl HttpTransport {
             .net
             .http_client(options)
             .map_err(|error| AdminError::Other(format!("Cannot create an HTTP client: {error}")))?;
-        Ok(HttpTransport { client, endpoints, current: Cell::new(0) })
+        Ok(HttpTransport { client, endpoints, current: AtomicUsize::new(0) })
     }
 
     async fn send_once(&self, method: &str, path: &str, body: &str) -> Result<Value, AdminError> {
-        let Endpoint { base, headers, secrets } = &self.endpoints[self.current.get()];
+        let Endpoint { base, headers, secrets } = &self.endpoints[self.current.load(Relaxed)];
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{base}{path}"))
@@ -161,7 +161,7 @@ impl Transport for HttpTransport {
         method: &'a str,
         path: &'a str,
         body: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
+    ) -> BoxFuture<'a, Result<Value, AdminError>> {
         Box::pin(async move {
             let mut attempts_left = if method == "DELETE" { 1 } else { self.endpoints.len() };
             loop {
@@ -170,7 +170,7 @@ impl Transport for HttpTransport {
                 if attempts_left == 0 || !result.as_ref().is_err_and(AdminError::is_retriable) {
                     return result;
                 }
-                self.current.set((self.current.get() + 1) % self.endpoints.len());
+                self.current.store((self.current.load(Relaxed) + 1) % self.endpoints.len(), Relaxed);
             }
         })
     }

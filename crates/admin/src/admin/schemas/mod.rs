@@ -19,7 +19,7 @@ mod takeover_test;
 mod transport;
 
 pub use client::{SchemaClient, Setting, if_found, segment};
-pub use decoder::RecordDecoder;
+pub use decoder::{RecordDecoder, header_name};
 pub(crate) use document::SchemaReference;
 pub use document::{SchemaDocument, SchemaEntry, detect_type};
 pub use encoder::RecordEncoder;

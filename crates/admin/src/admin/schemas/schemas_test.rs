@@ -1,8 +1,8 @@
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::time::{Instant, advance};
 
@@ -19,16 +19,11 @@ use crate::wire::records::Headers;
 /// The status and the body for a path, or `None` to never respond.
 type Respond = fn(&str) -> Option<(u16, Value)>;
 
-struct MockRegistry(Respond, Rc<Cell<usize>>);
+struct MockRegistry(Respond, Arc<AtomicUsize>);
 
 impl Transport for MockRegistry {
-    fn send<'a>(
-        &'a self,
-        _: &'a str,
-        path: &'a str,
-        _: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
-        self.1.update(|count| count + 1);
+    fn send<'a>(&'a self, _: &'a str, path: &'a str, _: &'a str) -> BoxFuture<'a, Result<Value, AdminError>> {
+        self.1.fetch_add(1, Relaxed);
         match self.0(path) {
             Some((status, body)) => {
                 Box::pin(async move { interpret(status, body.to_string().as_bytes(), &[]) })
@@ -39,9 +34,9 @@ impl Transport for MockRegistry {
 }
 
 /// A client, and the number of its requests.
-fn mock(respond: Respond) -> (SchemaClient, Rc<Cell<usize>>) {
-    let requests = Rc::default();
-    (SchemaClient::new(Box::new(MockRegistry(respond, Rc::clone(&requests))), Duration::ZERO), requests)
+fn mock(respond: Respond) -> (SchemaClient, Arc<AtomicUsize>) {
+    let requests = Arc::default();
+    (SchemaClient::new(Box::new(MockRegistry(respond, Arc::clone(&requests))), Duration::ZERO), requests)
 }
 
 /// Id 1 is the Avro schema `"null"`, in a subject other than the topic's.
@@ -72,7 +67,7 @@ async fn decode_id(decoder: &RecordDecoder, id: usize) -> Result<String, AdminEr
 async fn misses_expire_and_are_evicted_before_schemas() {
     let (client, requests) = mock(one_schema);
     let decoder = RecordDecoder::for_command(client, &RecordPart::BOTH, "");
-    let is_fetched = async |id| decode_id(&decoder, id).await.is_ok() && requests.take() > 0;
+    let is_fetched = async |id| decode_id(&decoder, id).await.is_ok() && requests.swap(0, Relaxed) > 0;
     assert!(is_fetched(1).await && is_fetched(2).await && !is_fetched(2).await);
     advance(MISS_LIFETIME).await;
     assert!(!is_fetched(1).await && is_fetched(2).await);
@@ -91,7 +86,7 @@ async fn a_broken_registry_fails_a_command_and_delays_a_page_once() {
     for id in 1..10 {
         assert!(decode_id(&page, id).await.unwrap().contains("unavailable"));
     }
-    assert_eq!((requests.get(), started.elapsed()), (1, PAGE_WAIT_MAX));
+    assert_eq!((requests.load(Relaxed), started.elapsed()), (1, PAGE_WAIT_MAX));
     assert!(page.problem().is_some());
 }
 
@@ -129,7 +124,7 @@ async fn a_subject_cannot_address_the_whole_registry() {
     for name in ["", " ", ".", ".."] {
         assert!(client.set(Setting::Compatibility, Some(name), "NONE", false).await.is_err());
     }
-    assert_eq!(requests.get(), 0);
+    assert_eq!(requests.load(Relaxed), 0);
 }
 
 #[test]

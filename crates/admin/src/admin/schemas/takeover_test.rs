@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::SchemaClient;
@@ -33,7 +33,7 @@ impl Transport for MockRegistry {
         method: &'a str,
         path: &'a str,
         _: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
+    ) -> BoxFuture<'a, Result<Value, AdminError>> {
         let is_compatibility_test = path.starts_with("/compatibility/");
         assert!(
             method == "GET" || method == "POST" && (is_compatibility_test || !path.contains("/versions")),

@@ -1,7 +1,7 @@
 //! How a request reaches a registry, and what its response means.
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
@@ -14,14 +14,14 @@ use crate::types::ErrorCode;
 pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 const MESSAGE_BYTES_MAX: usize = 4000;
 
-pub trait Transport {
+pub trait Transport: Send + Sync {
     /// Sends one request, and returns the JSON of a successful response. `path` includes the query.
     fn send<'a>(
         &'a self,
         method: &'a str,
         path: &'a str,
         body: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Value, AdminError>>;
+    ) -> BoxFuture<'a, Result<Value, AdminError>>;
 }
 
 impl Transport for AdminClient {
@@ -30,12 +30,12 @@ impl Transport for AdminClient {
         method: &'a str,
         path: &'a str,
         body: &'a str,
-    ) -> LocalBoxFuture<'a, Result<Value, AdminError>> {
+    ) -> BoxFuture<'a, Result<Value, AdminError>> {
         Box::pin(call_registry(self, method, path, body))
     }
 }
 
-/// One request to the cluster's own registry. Unlike those of [`Transport`], the future is `Send`.
+/// One request to the cluster's own registry.
 pub async fn call_registry(
     client: &AdminClient,
     method: &str,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::session::SessionId;
 use crate::admin::fetching;
-use crate::admin::record::{BATCH_BYTES_MAX, StoredRecord};
+use crate::admin::record::StoredRecord;
 use crate::schema::api::fetch_response::PartitionData;
 use crate::schema::api::share_fetch_request::AcknowledgementBatch;
 use crate::schema::api::share_fetch_response::AcquiredRecords;
@@ -36,7 +36,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(
+    pub(in crate::admin) fn new(
         (partition, topic_id): (TopicPartition, TopicId),
         session: SessionId,
         records: Bytes,
@@ -53,14 +53,20 @@ impl Delivery {
         self.next >= self.end()
     }
 
+    /// The size of the batches that the records are in.
+    pub fn bytes(&self) -> usize {
+        self.records.len()
+    }
+
     fn end(&self) -> Offset {
         self.acquired.last().map_or(0, |it| it.last_offset + 1)
     }
 
     /// Adds what `decide` returns to `batches`, until it returns `None`. Fails with the reason if a batch cannot be read.
-    pub(super) fn read(
+    pub fn read(
         &mut self,
         buffer: &mut Vec<u8>,
+        batch_bytes_max: usize,
         batches: &mut Vec<AcknowledgementBatch>,
         decide: &mut dyn FnMut(&StoredRecord<'_>, i16) -> Option<Acknowledgement>,
     ) -> Result<(), String> {
@@ -76,7 +82,7 @@ impl Delivery {
             is_stopped = decision.is_none();
             !is_stopped
         };
-        fetching::read(data, false, &mut position, end, buffer, BATCH_BYTES_MAX, &mut take)
+        fetching::read(data, false, &mut position, end, buffer, batch_bytes_max, &mut take)
             .map_err(|why| format!("Cannot read {} at offset {position}: {why}", self.partition))?;
         if !is_stopped {
             self.acknowledge_below(position, GAP, batches);
@@ -145,7 +151,9 @@ mod tests {
         decide: fn(Offset) -> Option<Acknowledgement>,
     ) -> Vec<(Offset, Offset, i8)> {
         let mut batches = Vec::new();
-        delivery.read(&mut Vec::new(), &mut batches, &mut |record, _| decide(record.offset)).unwrap();
+        delivery
+            .read(&mut Vec::new(), 1 << 20, &mut batches, &mut |record, _| decide(record.offset))
+            .unwrap();
         batches.iter().map(|it| (it.first_offset, it.last_offset, it.acknowledge_types[0])).collect()
     }
 

@@ -8,27 +8,35 @@ use kafka_protocol::protocol::StrBytes;
 use super::session::{Key, Partitions};
 use crate::admin::failover::{at_any_broker, find_coordinator, while_coordinator};
 use crate::admin::{AdminClient, AdminError, KafkaError, Target};
+use crate::env::Env;
 use crate::schema::api::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::schema::text;
-use crate::types::{ErrorCode, NodeId, TopicId, TopicPartition};
+use crate::types::{ErrorCode, NodeId, TopicId, TopicPartition, uuid_to_base64};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 
 #[derive(Clone)]
-pub(super) struct Identity {
+pub(in crate::admin) struct Identity {
     pub(super) group: StrBytes,
     pub(super) id: StrBytes,
 }
 
-pub(super) struct Membership {
+impl Identity {
+    /// A new member of `group`.
+    pub(in crate::admin) fn new(env: &Env, group: &str) -> Identity {
+        Identity { group: text(group), id: text(&uuid_to_base64(env.seeds.rng().kafka_uuid())) }
+    }
+}
+
+pub struct Membership {
     pub(super) client: AdminClient,
     identity: Identity,
     topics: Vec<String>,
     epoch: i32,
     coordinator: Option<NodeId>,
     assignment: Vec<Key>,
-    pub(super) heartbeat_interval: Duration,
+    pub heartbeat_interval: Duration,
 }
 
 /// The assigned partitions by leader.
@@ -39,7 +47,7 @@ pub(super) struct Routes {
 }
 
 impl Membership {
-    pub(super) fn new(client: AdminClient, identity: Identity, topics: Vec<String>) -> Membership {
+    pub(in crate::admin) fn new(client: AdminClient, identity: Identity, topics: Vec<String>) -> Membership {
         let (coordinator, assignment, heartbeat_interval) = Default::default();
         Membership {
             client,
@@ -52,8 +60,14 @@ impl Membership {
         }
     }
 
-    /// Sends a heartbeat, which joins the group if necessary, and looks the leaders up.
+    /// Sends a heartbeat, and looks the leaders up.
     pub(super) async fn refresh(&mut self) -> Result<Routes, AdminError> {
+        self.renew().await.map_err(|error| self.explained(error))?;
+        self.routes().await
+    }
+
+    /// Sends a heartbeat, which joins the group if necessary. Returns true if the member has an assignment.
+    pub async fn renew(&mut self) -> Result<bool, AdminError> {
         let mut response = self.heartbeat(self.epoch).await;
         let is_removed = |error: &AdminError| {
             use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
@@ -63,7 +77,7 @@ impl Membership {
             self.epoch = JOIN_EPOCH;
             response = self.heartbeat(JOIN_EPOCH).await;
         }
-        let response = response.map_err(|error| self.explained(error))?;
+        let response = response?;
         self.epoch = response.member_epoch;
         self.heartbeat_interval =
             Duration::from_millis(response.heartbeat_interval_ms.max(0).unsigned_abs().into());
@@ -74,10 +88,10 @@ impl Membership {
                 .collect();
             self.assignment.sort_unstable();
         }
-        self.routes().await
+        Ok(!self.assignment.is_empty())
     }
 
-    pub(super) async fn leave(&mut self) -> Result<(), AdminError> {
+    pub async fn leave(&mut self) -> Result<(), AdminError> {
         self.heartbeat(LEAVE_EPOCH).await.map(drop)
     }
 

@@ -4,8 +4,8 @@
 //! because a closed connection would release the acquired records, and cost each of them a delivery attempt.
 
 mod delivery;
-mod membership;
-mod session;
+pub(super) mod membership;
+pub(super) mod session;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub use self::delivery::{Acknowledgement, Delivery};
 use self::membership::{Identity, Membership, Routes};
 use self::session::{Call, Results, Session};
-use super::record::StoredRecord;
+use super::record::{BATCH_BYTES_MAX, StoredRecord};
 use super::{AdminClient, AdminError};
 use crate::env::Env;
 use crate::env::clock::at_or_never;
 use crate::schema::api::ShareFetchResponse;
-use crate::schema::text;
-use crate::types::{ErrorCode, NodeId, Offset, TopicPartition, uuid_to_base64};
+use crate::types::{ErrorCode, NodeId, Offset, TopicPartition};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The time between heartbeats while something fails, and the shortest interval that a coordinator can set.
@@ -67,8 +66,7 @@ pub struct ShareConsumer {
 impl ShareConsumer {
     /// The consumer opens connections of its own with the login of `client`, and joins the group in its first [`ShareConsumer::poll`].
     pub fn new(env: &Env, client: &AdminClient, group: &str, topics: &[String]) -> ShareConsumer {
-        let identity =
-            Identity { group: text(group), id: text(&uuid_to_base64(env.seeds.rng().kafka_uuid())) };
+        let identity = Identity::new(env, group);
         ShareConsumer {
             client: Arc::new(client.sibling()),
             membership: Some(Box::new(Membership::new(client.sibling(), identity.clone(), topics.to_vec()))),
@@ -123,7 +121,7 @@ impl ShareConsumer {
         decide: &mut dyn FnMut(&StoredRecord<'_>, i16) -> Option<Acknowledgement>,
     ) -> Result<(), AdminError> {
         let (leader, mut batches) = (delivery.session.0, Vec::new());
-        let result = delivery.read(&mut self.buffer, &mut batches, decide);
+        let result = delivery.read(&mut self.buffer, BATCH_BYTES_MAX, &mut batches, decide);
         let session = self.sessions.get_mut(&leader).expect("the delivery is from this consumer");
         session.acknowledge(delivery, batches, &mut self.results);
         result.map_err(AdminError::Other)

@@ -25,7 +25,7 @@ const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 const RESPONSE_BYTES: i32 = 8 << 20;
 /// The acquire mode in which a broker never exceeds `max_records` (KIP-1206). It needs version 2.
-const RECORD_LIMIT: i8 = 1;
+pub(in crate::admin) const RECORD_LIMIT: i8 = 1;
 
 /// The leader, and the number of sessions that have ended with it before.
 pub(super) type SessionId = (NodeId, u64);

@@ -1,4 +1,4 @@
-//! ActAsUser: turns a connection between nodes into a client connection of a console user. A private RPC.
+//! ActAsUser: turns a connection between nodes into a client connection of a user of the console or the REST API. A private RPC.
 //!
 //! Dispatch has checked ClusterAction. The switch cannot be undone, because the new connection is not served any inter-broker RPC.
 
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::api::{Api, ConnectionInfo, On, RequestContext};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, rest};
 use crate::schema::messages::act_as_user::{ActAsUserRequest, ActAsUserResponse};
 use crate::security::{ListenerSecurity, NodeSecurity, Principal};
 use crate::types::ErrorCode;
@@ -31,8 +31,10 @@ impl Api for ActAsUser {
 fn switch(cx: &RequestContext, request: &ActAsUserRequest) -> Result<(), ErrorCode> {
     let (own, config) = (&cx.connection, &cx.broker.config);
     // While a cluster is being secured, the console of a node that is still open must not get around this broker's authentication.
-    let is_optional =
-        || cx.broker.layers.load().boolean(HTTP_OPTIONAL_KEY) && has_open_listener(config, cx.security());
+    let is_optional = || {
+        [HTTP_OPTIONAL_KEY, rest::OPTIONAL_KEY].iter().any(|key| cx.broker.layers.load().boolean(key))
+            && has_open_listener(config, cx.security())
+    };
     if !request.has_logged_in && is_secured(config, cx.security()) && !is_optional() {
         return Err(ErrorCode::SaslAuthenticationFailed);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::acks;
+use super::{acks, sessionless};
 use super::{asked_wrong_broker, is_member_id, kept, leader_of, message, share_groups_enabled, text};
 use crate::api::groups::access::check_group;
 use crate::api::{Api, On, RequestContext};
@@ -47,15 +47,19 @@ async fn acknowledge(
     check_group(cx, Operation::Read, request.group_id.as_ref().ok_or(ErrorCode::InvalidRequest)?)?;
     let group = request.group_id.filter(|group| !group.is_empty()).ok_or(ErrorCode::InvalidRequest)?;
     let member = request.member_id.filter(|member| is_member_id(member)).ok_or(ErrorCode::InvalidRequest)?;
-    let session = (kept(&group), kept(&member));
+    let is_sessionless = sessionless::applies(cx, request.share_session_epoch);
+    let session = (kept(&group), if is_sessionless { sessionless::holder(cx, &member) } else { kept(&member) });
     let settings = (cx.broker.share.settings_of())(&session.0);
-    cx.broker.share.sessions().lock().acknowledge(&session, request.share_session_epoch)?;
+    if !is_sessionless {
+        cx.broker.share.sessions().lock().acknowledge(&session, request.share_session_epoch)?;
+    }
     let acks = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let at = (TopicId(topic.topic_id), partition.partition_index);
             (at, acks::parse(&partition.acknowledgement_batches, request.is_renew_ack))
         })
     });
+    let acks = acks.map(|it| if is_sessionless { sessionless::check_unsettled(cx, &session.0, it) } else { it });
     let outcomes = acks::keep(cx, &session, acks.collect()).await;
     if request.share_session_epoch == FINAL_EPOCH {
         cx.broker.share.end_session(&session, None);

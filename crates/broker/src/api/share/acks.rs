@@ -43,7 +43,11 @@ pub(super) async fn keep(
     let denied = denied_topics(cx, acks.iter().map(|((topic, _), _)| *topic));
     let kept = acks.into_iter().map(|((topic, partition), batches)| {
         let batches = check_topic(&image, topic).and(batches);
-        let batches = batches.and_then(|batches| denied.get(&topic).map_or(Ok(batches), |&error| Err(error)));
+        let batches = match (denied.get(&topic), batches) {
+            // Only a malformed request is reported before a denial: other errors would reveal the group's state.
+            (Some(&error), batches) if batches != Err(ErrorCode::InvalidRequest) => Err(error),
+            (_, batches) => batches,
+        };
         async move {
             let key = ShareKey { group: Arc::clone(group), topic, partition };
             let outcome = match (batches, cx.broker.share.get(&key)) {

@@ -15,12 +15,13 @@ use tokio::time::Instant;
 
 use super::acks::{self, Acks};
 use super::fetch_response::{self, PartitionAnswer, TopAnswer};
-use super::{denied_topics, fetch_error, is_member_id, kept, share_groups_enabled};
+use super::{denied_topics, fetch_error, is_member_id, kept, sessionless, share_groups_enabled};
 use crate::api::groups::access::check_group;
 use crate::api::large_requests::LARGE;
 use crate::api::{Answer, On, RequestContext, Response, Served, Wait};
 use crate::replica::FetchWaiter;
 use crate::schema::api::ShareFetchRequest;
+use crate::schema::sessionless_share::SESSIONLESS_EPOCH;
 use crate::security::acl::{Operation, Resource};
 use crate::share_partition::session::{FINAL_EPOCH, SessionKey, TopicIdPartition};
 use crate::share_partition::state::Mode;
@@ -83,9 +84,10 @@ async fn answer(
     let member = request.member_id.as_ref().filter(|member| is_member_id(member));
     let (Some(group), Some(member)) = (group, member) else { return Err(ErrorCode::InvalidRequest) };
     let mode = Mode::from_code(request.share_acquire_mode).ok_or(ErrorCode::InvalidRequest)?;
-    let session: SessionKey = (kept(group), kept(member));
+    let is_sessionless = sessionless::applies(cx, request.share_session_epoch);
+    let session: SessionKey = (kept(group), if is_sessionless { sessionless::holder(cx, member) } else { kept(member) });
     let settings = (cx.broker.share.settings_of())(&session.0);
-    let fetches_nothing = request.max_records <= 0 || request.max_bytes <= 0;
+    let fetches_nothing = (request.max_records <= 0 && !is_sessionless) || request.max_bytes <= 0;
     let wants = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if request.is_renew_ack && wants != [0; 4] {
         return Err(ErrorCode::InvalidRequest);
@@ -96,7 +98,9 @@ async fn answer(
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: Vec<_> =
         forgotten.flat_map(|t| t.partitions.iter().map(|&p| (TopicId(t.topic_id), p))).collect();
-    let wanted = {
+    let wanted = if is_sessionless {
+        sessionless::keep_loaded(cx, &session.0).map(|()| added.clone())
+    } else {
         let mut sessions = cx.broker.share.sessions().lock();
         let connection = &cx.connection.fetch_waiter;
         sessions.fetch(&session, epoch, &added, &forgotten, !acks.is_empty(), connection)
@@ -113,7 +117,7 @@ async fn answer(
     // A member that rejoins after an offset reset may keep its session, and only name its partitions again.
     // Acknowledgements need no check: the share coordinator rejects them if the state is outdated.
     if acks.is_empty() {
-        cx.broker.share.check_states(&session.0, &added);
+        cx.broker.share.check_states(&session.0, if epoch == SESSIONLESS_EPOCH { &[] } else { &added });
     } else if acks.len() < named(request).count() {
         let acknowledged: BTreeSet<TopicIdPartition> = acks.iter().map(|(at, _)| *at).collect_btree();
         let assigned: Vec<_> = added.iter().copied().filter(|at| !acknowledged.contains(at)).collect();
@@ -293,6 +297,11 @@ impl<'a> Pass<'a> {
             // It waits for what is missing.
             waiter.found(bytes);
             return None;
+        }
+        if self.records_max <= 0 {
+            // A fetch without a session only waits for records.
+            answers.extend(found.iter().map(|(at, ..)| PartitionAnswer::of(*at)));
+            return Some(answers);
         }
         let (mut left, mut given) = (self.records_max, 0u32);
         for (at, share, mut from) in found {

@@ -13,6 +13,7 @@ mod offsets;
 mod partition_status;
 mod queue;
 mod redeliver;
+mod sessionless;
 mod state;
 
 pub use acknowledge::ShareAcknowledge;

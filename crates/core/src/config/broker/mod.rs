@@ -10,6 +10,7 @@ mod network;
 mod node;
 mod quorum;
 mod replication;
+mod rest;
 mod schema_registry;
 mod security;
 pub mod security_check;
@@ -39,6 +40,7 @@ pub static AREAS: &[(&str, &[Property])] = &[
     ("Metrics and quotas", metrics::METRIC_KEYS),
     ("Topic policies", topic_policy::TOPIC_POLICY_KEYS),
     ("Schema registry", schema_registry::SCHEMA_REGISTRY_KEYS),
+    ("REST API", rest::REST_KEYS),
 ];
 
 static BY_NAME: LazyLock<Vec<&'static Property>> = LazyLock::new(|| {

@@ -9,7 +9,7 @@ use super::security_usage::{UsedListener, is_read};
 use super::view::BrokerConfig;
 use super::{PLUGIN_KEYS, property, split_listener_prefix};
 use crate::config::property::{ConfigError, one_line, split_list};
-use crate::config::{ConfigWarning, Layers, Props, SecurityProtocol, providers, schema_registry};
+use crate::config::{ConfigWarning, Layers, Props, SecurityProtocol, providers, rest, schema_registry};
 
 const LISTENER_PREFIX: &str = "listener.name.";
 const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
@@ -159,8 +159,11 @@ fn used_listeners(layers: &Layers, config: &BrokerConfig) -> Vec<UsedListener> {
         let entry = map.iter().rfind(|(listener, _)| listener.eq_ignore_ascii_case(name));
         (name.as_str(), entry.map_or(SecurityProtocol::Plaintext, |(_, protocol)| *protocol))
     });
-    let http =
-        [("http", "http.security.protocol"), (schema_registry::LISTENER_NAME, schema_registry::PROTOCOL_KEY)];
+    let http = [
+        ("http", "http.security.protocol"),
+        (schema_registry::LISTENER_NAME, schema_registry::PROTOCOL_KEY),
+        (rest::LISTENER_NAME, rest::PROTOCOL_KEY),
+    ];
     let http =
         http.into_iter().filter_map(|(name, key)| Some((name, parse_protocol(layers.file_value(key)?))));
     own.chain(controllers)

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, oneshot};
 
-use super::dialer::{User, client_of};
-use super::{Backend, Console};
+use super::{Backend, Console, ENTRANCE};
 use crate::admin::health::Diagnosis;
 use crate::admin::{AdminClient, AdminError, Target};
 use crate::env::Env;
 use crate::http::access::may_describe_cluster;
+use crate::http::dialer::{User, client_of};
 use crate::schema::mirror::TopicState;
 use crate::security::authorizer::Purpose;
 use crate::types::{Ms, NodeId};
@@ -82,7 +82,7 @@ impl ConsoleSession {
 
     /// A further client, for a fetch that waits while the request makes other calls.
     pub(super) async fn new_client(&self) -> Result<AdminClient, AdminError> {
-        let client = client_of(&self.console, &self.backend, self.user.clone());
+        let client = client_of(&self.env, &self.backend, &ENTRANCE, self.user.clone());
         client.link(Target::Any).await?;
         Ok(client)
     }
@@ -103,10 +103,8 @@ impl ConsoleSession {
     /// The context of the schema ids in `topic`, or `None` if the cluster has no schemas.
     #[cfg(feature = "schema-registry")]
     pub(super) fn schema_context(&self, topic: &str) -> Option<String> {
-        let image = self.backend.broker.image();
-        image.topics().get(crate::schema_registry::SCHEMAS_TOPIC)?;
-        let mut props = image.configs().props(&crate::metadata::ConfigResource::topic(topic));
-        Some(props.remove(crate::config::schema_validation::CONTEXT).unwrap_or_default())
+        self.backend.broker.image().topics().get(crate::schema_registry::SCHEMAS_TOPIC)?;
+        Some(self.backend.schema_context(topic))
     }
 
     pub(super) fn has_mirrors(&self) -> bool {

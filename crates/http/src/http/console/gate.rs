@@ -17,7 +17,6 @@ use tower_service::Service as _;
 
 use super::context::Permits;
 use super::cookies::{is_same_token, new_token};
-use super::dialer::{User, check_reaches_brokers};
 use super::forms::{self, PAGE_FORM};
 use super::guards::{self, Rejection};
 use super::login::{LOGIN_PATH, LOGOUT_PATH};
@@ -25,6 +24,7 @@ use super::sessions::Session;
 use super::sso::CALLBACK_PATH;
 use super::{Backend, Console, ConsoleSession, HOME, pages};
 use crate::http::access::Client;
+use crate::http::dialer::{User, check_reaches_brokers};
 use crate::http::login_methods::requires_login;
 use crate::monitoring::NodeState;
 use crate::security::Principal;

@@ -1,13 +1,11 @@
 //! The web console, under `/console`.
 //!
-//! The console has no rights of its own. Every page sends ordinary requests in the name of its user ([`dialer`]), so the brokers apply
+//! The console has no rights of its own. Every page sends ordinary requests in the name of its user ([`super::dialer`]), so the brokers apply
 //! their ACLs, quotas and audit log. [`gate`] takes each HTTP request through the [`guards`] and the [`login`] to the [`pages`].
-//! Nothing runs until a browser asks for a page, and the last task ends when the [`clients`] have been idle for a while.
+//! Nothing runs until a browser asks for a page, and the last task ends when its clients have been idle for a while.
 
-mod clients;
 mod context;
 mod cookies;
-mod dialer;
 mod forms;
 mod gate;
 pub(super) mod guards;
@@ -23,7 +21,6 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Semaphore;
 
-use self::clients::ClientPool;
 use self::context::ConsoleSession;
 use self::cookies::Cookies;
 use self::forms::FormFields;
@@ -32,13 +29,14 @@ pub(super) use self::guards::wants_page;
 use self::login::LoginView;
 use self::sessions::Sessions;
 pub use self::sso::SingleSignOn;
-use super::Authenticator;
-use crate::api::Broker;
+use super::client_pool::ClientPool;
+use super::dialer::Entrance;
+use super::{Authenticator, Backend, LISTENER_NAME};
+use crate::admin::AdminClient;
 use crate::config::BrokerConfig;
 use crate::config::http::{ConsoleSettings, HttpSettings};
-use crate::env::{Env, Net};
+use crate::env::Env;
 use crate::monitoring::Monitor;
-use crate::server::ConnectionSettings;
 
 /// The path of the first page. All other paths of the console are below it.
 pub(super) const HOME: &str = "/console";
@@ -46,14 +44,8 @@ pub(super) const HOME: &str = "/console";
 const REQUESTS_MAX: usize = 32;
 /// The scans of records that run at once. Each may hold a decompressed batch of 32 MiB.
 const SCANS_MAX: usize = 8;
-
-/// The parts of a node that exist only once its logs are open.
-pub struct Backend {
-    pub broker: Arc<Broker>,
-    pub connections: Arc<ConnectionSettings>,
-    /// Connects to inter-broker listeners with the node's credentials.
-    pub to_brokers: Arc<dyn Net>,
-}
+const IDLE_CLIENTS_MAX: usize = 16;
+const ENTRANCE: Entrance = Entrance { name: "console", client_id: "ottla-console", listener: LISTENER_NAME };
 
 /// The console of one node.
 pub struct Console {
@@ -69,7 +61,7 @@ pub struct Console {
     sessions: Sessions,
     sso: Option<SingleSignOn>,
     authenticator: Arc<Authenticator>,
-    clients: Arc<ClientPool>,
+    clients: Arc<ClientPool<AdminClient>>,
     requests: Arc<Semaphore>,
     scans: Semaphore,
     /// The CSRF token while no login is required. Only a page of the console's own origin can read it.
@@ -102,7 +94,7 @@ impl Console {
             sessions: Sessions::new(settings.session_idle, settings.session_max),
             sso,
             authenticator: Arc::clone(authenticator),
-            clients: Arc::default(),
+            clients: ClientPool::new(IDLE_CLIENTS_MAX),
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
             open_csrf_token: OnceLock::new(),

@@ -9,6 +9,7 @@ mod queues;
 mod quotas;
 mod replicas;
 mod requests;
+mod rest;
 #[cfg(feature = "schema-registry")]
 mod schemas;
 mod tiering;
@@ -29,6 +30,7 @@ pub(super) fn all(snapshot: &Snapshot, out: &mut Exposition<'_>) -> std::fmt::Re
         mirrors::write(snapshot, out)?;
         #[cfg(feature = "schema-registry")]
         schemas::write(snapshot, out)?;
+        rest::write(snapshot, out)?;
         groups::write(snapshot, out)?;
         queues::write(snapshot, out)?;
         transactions::write(snapshot, out)?;

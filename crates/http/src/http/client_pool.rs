@@ -1,4 +1,4 @@
-//! Keeps the clients of finished requests for a short time, so that the next page needs no new connections.
+//! Keeps the clients of finished requests for a short time, so that the next request needs no new connections.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,47 +8,53 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::dialer::User;
-use crate::admin::AdminClient;
 use crate::env::Tasks;
 use crate::security::Principal;
 
-/// Each may have a connection to every broker.
-const IDLE_CLIENTS_MAX: usize = 16;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-pub(super) struct ClientPool(Mutex<State>);
+pub(super) struct ClientPool<C> {
+    /// Each may have a connection to every broker.
+    idle_max: usize,
+    state: Mutex<State<C>>,
+}
 
-#[derive(Default)]
-struct State {
+struct State<C> {
     /// The oldest first.
-    idle: VecDeque<IdleClient>,
+    idle: VecDeque<IdleClient<C>>,
     /// True while a task closes expired clients. It ends with the last of them.
     is_watched: bool,
 }
 
-struct IdleClient {
+struct IdleClient<C> {
     user: User,
-    client: Arc<AdminClient>,
+    client: Arc<C>,
     expires_at: Instant,
 }
 
-impl ClientPool {
-    pub(super) fn take(&self, user: &User) -> Option<Arc<AdminClient>> {
-        let idle = &mut self.0.lock().idle;
+impl<C: Send + Sync + 'static> ClientPool<C> {
+    pub(super) fn new(idle_max: usize) -> Arc<ClientPool<C>> {
+        Arc::new(ClientPool {
+            idle_max,
+            state: Mutex::new(State { idle: VecDeque::new(), is_watched: false }),
+        })
+    }
+
+    pub(super) fn take(&self, user: &User) -> Option<Arc<C>> {
+        let idle = &mut self.state.lock().idle;
         let at = idle.iter().rposition(|it| it.user == *user)?;
         idle.remove(at).map(|it| it.client)
     }
 
-    pub(super) fn put_back(self: &Arc<Self>, tasks: &Tasks, user: User, client: Arc<AdminClient>) {
-        let mut state = self.0.lock();
-        if state.idle.len() >= IDLE_CLIENTS_MAX {
+    pub(super) fn put_back(self: &Arc<Self>, tasks: &Tasks, user: User, client: Arc<C>) {
+        let mut state = self.state.lock();
+        if state.idle.len() >= self.idle_max {
             state.idle.pop_front();
         }
         state.idle.push_back(IdleClient { user, client, expires_at: Instant::now() + IDLE_TIME_MAX });
         if !std::mem::replace(&mut state.is_watched, true) {
             let pool = Arc::clone(self);
-            tasks.spawn("console client expiry", async move {
+            tasks.spawn("HTTP client expiry", async move {
                 while let Some(next) = pool.close_expired() {
                     sleep_until(next).await;
                 }
@@ -58,12 +64,12 @@ impl ClientPool {
 
     /// Closes the idle connections of a user who has logged out.
     pub(super) fn close_all_of(&self, principal: &Principal) {
-        self.0.lock().idle.retain(|it| it.user.principal.text() != principal.text());
+        self.state.lock().idle.retain(|it| it.user.principal.text() != principal.text());
     }
 
     /// Returns when the next client expires.
     fn close_expired(&self) -> Option<Instant> {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         state.idle.retain(|it| now < it.expires_at);
         state.is_watched = !state.idle.is_empty();
         state.idle.front().map(|it| it.expires_at)
@@ -73,9 +79,11 @@ impl ClientPool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{AdminError, Dialed, Dialer, Target};
+    use crate::admin::{AdminClient, AdminError, Dialed, Dialer, Target};
     use crate::env::Env;
     use crate::env::net::BoxFuture;
+
+    const IDLE_CLIENTS_MAX: usize = 16;
 
     struct Offline;
 
@@ -87,7 +95,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_is_reused_only_by_its_user_and_address_and_leaves_no_task_behind() {
-        let (env, pool) = (Env::os(), Arc::new(ClientPool::default()));
+        let (env, pool) = (Env::os(), ClientPool::new(IDLE_CLIENTS_MAX));
         let user = |name, host| User {
             principal: Principal::user(name),
             address: [10, 0, 0, host].into(),

@@ -1,4 +1,4 @@
-//! Reads the body of a request to the schema registry. Memory is reserved as bytes arrive, never for an announced length.
+//! Reads the body of a request to the schema registry or the REST API. Memory is reserved as bytes arrive, never for an announced length.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +7,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::shared_bytes::{Owner, Reservation, SharedBytes};
-use crate::schema_registry::rest::{BODY_BYTES_MAX, body_too_large};
-use crate::schema_registry::state::RegistryError;
 
 /// Each connection may hold a body of this size outside the budgets, so that slow clients cannot block ordinary requests.
 pub(super) const SMALL_BODY_BYTES: usize = 16 << 10;
@@ -21,46 +19,116 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STALL_TIME: Duration = Duration::from_millis(500);
 const PROGRESS_BYTES: usize = 64 << 10;
 
+#[derive(Clone, Copy)]
+pub(super) struct BodyLimits {
+    pub(super) bytes_max: usize,
+    /// Grants [`BODY_TIMEOUT`] again after every [`PROGRESS_BYTES`].
+    pub(super) allows_slow_senders: bool,
+    pub(super) memory_wait: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BodyError {
+    TooLarge,
+    TimedOut,
+    Stalled,
+    Incomplete,
+    NoMemory,
+}
+
+impl BodyError {
+    pub(super) fn status(self) -> u16 {
+        match self {
+            BodyError::TooLarge => 413,
+            BodyError::TimedOut | BodyError::Stalled => 408,
+            BodyError::Incomplete => 400,
+            BodyError::NoMemory => 503,
+        }
+    }
+}
+
+impl std::fmt::Display for BodyError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            BodyError::TooLarge => f.write_str("The request body is too large"),
+            BodyError::TimedOut => {
+                write!(f, "The request body did not arrive within {} s", BODY_TIMEOUT.as_secs())
+            }
+            BodyError::Stalled => {
+                f.write_str("The request body has stalled, and other requests need its memory. Try again")
+            }
+            BodyError::Incomplete => f.write_str("The request body is incomplete"),
+            BodyError::NoMemory => {
+                f.write_str("Other requests have used up the memory for request bodies. Try again")
+            }
+        }
+    }
+}
+
 /// The reservation covers the body, unless that is small.
 pub(super) async fn read(
     body: &mut Body,
     budget: &Arc<SharedBytes>,
     owner: &Owner,
-) -> Result<(Bytes, Option<Reservation>), RegistryError> {
-    let announced = body.size_hint().exact().unwrap_or(BODY_BYTES_MAX as u64);
+    limits: BodyLimits,
+) -> Result<(Bytes, Option<Reservation>), BodyError> {
+    read_until(body, budget, owner, limits, None, &mut |_| false).await
+}
+
+/// Reads `first` and then the body, until it ends or `is_enough` returns true for the bytes so far.
+pub(super) async fn read_until(
+    body: &mut Body,
+    budget: &Arc<SharedBytes>,
+    owner: &Owner,
+    limits: BodyLimits,
+    mut first: Option<Bytes>,
+    is_enough: &mut (dyn FnMut(&[u8]) -> bool + Send),
+) -> Result<(Bytes, Option<Reservation>), BodyError> {
+    let announced = body.size_hint().exact().unwrap_or(limits.bytes_max as u64);
+    if announced > limits.bytes_max as u64 {
+        return Err(BodyError::TooLarge);
+    }
     let (mut bytes, mut reserved, mut reservation) = (Vec::new(), 0, None::<Reservation>);
-    let (mut deadline, mut stalls_at) = (Instant::now() + BODY_TIMEOUT, Instant::now() + STALL_TIME);
+    let began = Instant::now();
+    let (mut deadline, mut stalls_at) = (began + BODY_TIMEOUT, began + STALL_TIME);
     loop {
-        let frame = tokio::select! {
-            biased;
-            frame = timeout_at(deadline, body.frame()) => frame.map_err(|_| {
-                RegistryError::new(408, format!("The request body did not arrive within {} s", BODY_TIMEOUT.as_secs()))
-            })?,
-            () = blocks_others(reservation.as_ref(), stalls_at) => {
-                return Err(RegistryError::new(408, "The request body has stalled, and other requests need its memory. Try again"));
+        let data = match first.take() {
+            Some(data) => data,
+            None => {
+                let frame = tokio::select! {
+                    biased;
+                    frame = timeout_at(deadline, body.frame()) => frame.map_err(|_| BodyError::TimedOut)?,
+                    () = blocks_others(reservation.as_ref(), stalls_at) => return Err(BodyError::Stalled),
+                };
+                let Some(frame) = frame else { break };
+                frame.map_err(|_| BodyError::Incomplete)?.into_data().unwrap_or_default()
             }
         };
-        let Some(frame) = frame else { return Ok((bytes.into(), reservation)) };
-        let frame = frame.map_err(|_| RegistryError::new(400, "The request body is incomplete"))?;
-        let data = frame.into_data().unwrap_or_default();
         let length = bytes.len() + data.len();
-        if announced.max(length as u64) > BODY_BYTES_MAX as u64 {
-            return Err(body_too_large(BODY_BYTES_MAX));
+        if length > limits.bytes_max {
+            return Err(BodyError::TooLarge);
         }
         if length / PROGRESS_BYTES > bytes.len() / PROGRESS_BYTES {
             stalls_at = Instant::now() + STALL_TIME;
+            deadline = if limits.allows_slow_senders { Instant::now() + BODY_TIMEOUT } else { deadline };
         }
         // Doubling keeps the copies few, and reserves less than twice of what has arrived.
         let capacity = length.next_power_of_two().min(announced as usize).max(length);
         if capacity > SMALL_BODY_BYTES.max(reserved) {
             let began = Instant::now();
-            reservation.get_or_insert_with(|| budget.reservation(owner)).grow(capacity - reserved).await;
+            let growth =
+                reservation.get_or_insert_with(|| budget.reservation(owner)).grow(capacity - reserved);
+            timeout(limits.memory_wait, growth).await.map_err(|_| BodyError::NoMemory)?;
             (reserved, deadline, stalls_at) =
                 (capacity, deadline + began.elapsed(), stalls_at + began.elapsed());
         }
         bytes.reserve_exact(capacity - bytes.len());
         bytes.extend_from_slice(&data);
+        if body.is_end_stream() || is_enough(&bytes) {
+            break;
+        }
     }
+    Ok((bytes.into(), reservation))
 }
 
 async fn blocks_others(reservation: Option<&Reservation>, stalls_at: Instant) {
@@ -70,9 +138,9 @@ async fn blocks_others(reservation: Option<&Reservation>, stalls_at: Instant) {
 }
 
 /// Reads the rest of a rejected body. Closing the connection instead would reset it before the client has read the error.
-pub(super) async fn discard(mut body: Body) {
+pub(super) async fn discard(mut body: Body, bytes_max: usize) {
     let (deadline, mut bytes) = (Instant::now() + Duration::from_secs(2), 0);
-    while bytes <= 4 * BODY_BYTES_MAX
+    while bytes <= 4 * bytes_max
         && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
     {
         bytes += frame.data_ref().map_or(0, Bytes::len);
@@ -95,7 +163,7 @@ mod tests {
         owner: Option<&str>,
         kib: usize,
         ends: bool,
-    ) -> (i32, Duration) {
+    ) -> (u16, Duration) {
         let frames = stream::iter(0..kib / 8).then(|_| async {
             tokio::task::yield_now().await;
             Ok::<_, std::io::Error>(Bytes::from_static(FRAME))
@@ -103,8 +171,10 @@ mod tests {
         let mut body =
             if ends { Body::from_stream(frames) } else { Body::from_stream(frames.chain(stream::pending())) };
         let began = Instant::now();
-        let result = read(&mut body, budget, &owner.map(Arc::from)).await;
-        (result.map_or_else(|error| error.code, |_| 200), began.elapsed())
+        let limits =
+            BodyLimits { bytes_max: 4 << 20, allows_slow_senders: false, memory_wait: 2 * BODY_TIMEOUT };
+        let result = read(&mut body, budget, &owner.map(Arc::from), limits).await;
+        (result.map_or_else(BodyError::status, |_| 200), began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Opens connections that have the rights of a console user, without the user's password.
+//! Opens connections that have the rights of a user of the console or the REST API, without the user's password.
 //!
 //! The connection to this node is in-process. Another broker is reached on its inter-broker listener with the node's credentials, and
 //! ActAsUser gives those rights up before the connection is used.
@@ -9,40 +9,70 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{Backend, Console};
 use crate::admin::{Address, AdminClient, AdminError, Dialed, Dialer, Target};
-use crate::api::ConnectionInfo;
-use crate::api::stats::ConnectionStats;
+use crate::api::stats::{ConnectionStats, RequestStats};
+use crate::api::{Broker, ConnectionInfo, Services};
 use crate::client::{CallError, Connection, ConnectionSettings, ExpectedNode, MembershipProof};
 use crate::config::endpoint::SecurityProtocol;
-use crate::env::Conn;
 use crate::env::net::BoxFuture;
-use crate::http::LISTENER_NAME;
+use crate::env::{Conn, Env, Net};
 use crate::metadata::{Endpoint, MetadataImage};
-use crate::monitoring::Monitor;
 use crate::schema::messages::act_as_user::ActAsUserRequest;
-use crate::security::Principal;
-use crate::server::connect_in_process;
+use crate::security::{NodeSecurity, Principal};
+use crate::server::{self, connect_in_process};
 use crate::types::{ErrorCode, NodeId};
 
-/// What quotas and the audit log see.
-const CLIENT_ID: &str = "ottla-console";
 /// Short enough that a page can report the failure within its own time limit.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The parts of a node that exist only once its logs are open.
+pub struct Backend {
+    pub broker: Arc<Broker>,
+    pub connections: Arc<server::ConnectionSettings>,
+    /// Connects to inter-broker listeners with the node's credentials.
+    pub to_brokers: Arc<dyn Net>,
+    pub security: Arc<NodeSecurity>,
+    pub services: Arc<Services>,
+    /// `None` on a node without metrics.
+    pub stats: Option<Arc<RequestStats>>,
+}
+
+impl Backend {
+    /// The context of the schema ids in `topic`, which is empty for the default one.
+    #[cfg(feature = "schema-registry")]
+    pub(super) fn schema_context(&self, topic: &str) -> String {
+        let mut props = self.broker.image().configs().props(&crate::metadata::ConfigResource::topic(topic));
+        props.remove(crate::config::schema_validation::CONTEXT).unwrap_or_default()
+    }
+}
+
+/// The service through which a user has come.
+pub(super) struct Entrance {
+    pub(super) name: &'static str,
+    /// What quotas and the audit log see.
+    pub(super) client_id: &'static str,
+    /// The label of its connections in the metrics.
+    pub(super) listener: &'static str,
+}
 
 /// Everything that the rights of a connection depend on.
 #[derive(Clone, PartialEq)]
 pub(super) struct User {
     pub(super) principal: Principal,
-    /// The browser's address.
+    /// The HTTP client's address.
     pub(super) address: IpAddr,
     pub(super) has_logged_in: bool,
 }
 
-pub(super) fn client_of(console: &Console, backend: &Arc<Backend>, user: User) -> AdminClient {
-    let dialer = UserDialer { backend: Arc::clone(backend), monitor: Arc::clone(&console.monitor), user };
-    AdminClient::with_dialer(&console.env, Box::new(dialer), OPERATION_TIMEOUT)
+pub(super) fn client_of(
+    env: &Env,
+    backend: &Arc<Backend>,
+    entrance: &'static Entrance,
+    user: User,
+) -> AdminClient {
+    let dialer = UserDialer { backend: Arc::clone(backend), entrance, user };
+    AdminClient::with_dialer(env, Box::new(dialer), OPERATION_TIMEOUT)
 }
 
 /// Explains why this node cannot connect to brokers at all. A node without the broker role has no inter-broker credentials.
@@ -91,7 +121,7 @@ fn client_address(image: &MetadataImage, broker: NodeId, listener: &str) -> Addr
 
 struct UserDialer {
     backend: Arc<Backend>,
-    monitor: Arc<Monitor>,
+    entrance: &'static Entrance,
     user: User,
 }
 
@@ -129,13 +159,14 @@ impl Dialer for UserDialer {
 
 impl UserDialer {
     fn connection(&self, conn: Box<dyn Conn>) -> Connection {
-        let settings = ConnectionSettings { client_id: CLIENT_ID.into(), ..ConnectionSettings::default() };
+        let settings =
+            ConnectionSettings { client_id: self.entrance.client_id.into(), ..ConnectionSettings::default() };
         Connection::new(conn, &self.backend.broker.tasks, settings)
     }
 
     fn connect_here(&self, listener: &str) -> Connection {
-        let (security, user) = (Arc::clone(&self.monitor.security), &self.user);
-        let services = Arc::clone(&self.monitor.services);
+        let (security, user) = (Arc::clone(&self.backend.security), &self.user);
+        let services = Arc::clone(&self.backend.services);
         let mut info = ConnectionInfo::of_console_user(
             security,
             services,
@@ -143,7 +174,11 @@ impl UserDialer {
             user.principal.clone(),
             user.address,
         );
-        info.stats = Some(Arc::new(ConnectionStats::new(&self.monitor.requests, &LISTENER_NAME.into())));
+        info.stats = self
+            .backend
+            .stats
+            .as_ref()
+            .map(|it| Arc::new(ConnectionStats::new(it, &self.entrance.listener.into())));
         self.connection(connect_in_process(&self.backend.broker, &self.backend.connections, info))
     }
 
@@ -186,24 +221,28 @@ impl UserDialer {
             claimed_groups: self.user.principal.claimed_group_names().map(str::to_owned).collect(),
         };
         let response = connection.call(0, &request, Instant::now() + CONNECT_TIMEOUT).await;
+        let (name, node) = (self.entrance.name, config.node_id);
+        let unserved = |why: &str| format!("Broker {id} does not serve the {name} of node {node}: {why}");
         let why = match response.map(|response| ErrorCode::from_answer(response.error_code)) {
             Ok(ErrorCode::None) => return Ok((connection, secured.session_lifetime)),
             Ok(ErrorCode::ClusterAuthorizationFailed) => {
-                "this node's principal lacks ClusterAction on the cluster. Add it to super.users, or open the console of a broker"
+                format!(
+                    "this node's principal lacks ClusterAction on the cluster. Add it to super.users, or open the {name} of a broker"
+                )
             }
             Ok(ErrorCode::SaslAuthenticationFailed) => {
-                "it requires a login, and this node does not. Open the console of that broker"
+                format!("it requires a login, and this node does not. Open the {name} of that broker")
             }
-            Ok(other) => other.name(),
+            Ok(other) => other.name().to_owned(),
+            // A broker that stops does the same, so this is retriable.
             Err(CallError::Lost(_)) => {
-                "it closed the connection, as an older release does if it has no console or another inter.broker.listener.name. \
-                 Finish the upgrade"
+                return Err(AdminError::Unreachable(unserved(
+                    "it closed the connection, as an older release does if it has no console or another inter.broker.listener.name. \
+                     Finish the upgrade",
+                )));
             }
             Err(error) => return Err(unreachable(&error)),
         };
-        Err(AdminError::Other(format!(
-            "Broker {id} does not serve the console of node {}: {why}",
-            config.node_id
-        )))
+        Err(AdminError::Other(unserved(&why)))
     }
 }

@@ -1,0 +1,386 @@
+//! Idempotent writes with `acks=all`, and a result for each record.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::{ProxyClient, TopicRoute};
+use crate::admin::leaders::partition_error;
+use crate::admin::producer::try_new_identity;
+use crate::admin::{AdminError, KafkaError, Target};
+use crate::schema::api::ProduceRequest;
+use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::schema::api::produce_response::PartitionProduceResponse;
+use crate::schema::text;
+use crate::types::{ErrorCode, Ms, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
+use crate::wire::records::BatchBuilder;
+
+/// Within the default `max.message.bytes`.
+const BATCH_BYTES: usize = 1_000_000;
+const IDLE_PRODUCERS_MAX: usize = 1024;
+/// A producer that has written to more partitions starts a new epoch, which forgets their sequences.
+const SEQUENCES_MAX: usize = 1024;
+
+#[derive(Default)]
+pub struct ProxyRecord {
+    pub partition: PartitionIndex,
+    pub timestamp: Ms,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+impl ProxyRecord {
+    /// An upper bound on the encoded size.
+    fn size(&self) -> usize {
+        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers: usize = self.headers.iter().map(|(key, value)| key.len() + len(value) + 10).sum();
+        len(&self.key) + len(&self.value) + headers + 36
+    }
+}
+
+/// A record that all replicas of the ISR have.
+#[derive(Clone, Copy)]
+pub struct Written {
+    pub offset: Offset,
+    pub timestamp: Ms,
+}
+
+/// After a retriable error, the record may have been written.
+type Outcome = Result<Written, Arc<AdminError>>;
+
+/// The producer ids of a broker's REST API. A request borrows one, whoever its user is: an id for each client would stay in the leaders'
+/// memory for `producer.id.expiration.ms`, even if that client sent one record.
+#[derive(Default)]
+pub struct ProducerIds(Mutex<Vec<ProducerState>>);
+
+struct ProducerState {
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    next_sequences: BTreeMap<(TopicId, PartitionIndex), i32>,
+}
+
+/// A borrowed producer id.
+struct Lease<'a> {
+    ids: &'a ProducerIds,
+    state: Option<ProducerState>,
+    /// Set while a batch with the next sequence may be in a log. Another batch with that sequence would pass for its duplicate, and be lost.
+    is_in_doubt: bool,
+}
+
+impl Lease<'_> {
+    fn bump_epoch(&mut self) {
+        self.state = self
+            .state
+            .take()
+            .filter(|it| it.epoch < ProducerEpoch::MAX - 1)
+            .map(|it| ProducerState { epoch: it.epoch + 1, next_sequences: BTreeMap::new(), ..it });
+    }
+}
+
+impl Drop for Lease<'_> {
+    fn drop(&mut self) {
+        if self.is_in_doubt || self.state.as_ref().is_some_and(|it| it.next_sequences.len() > SEQUENCES_MAX) {
+            self.bump_epoch();
+        }
+        let mut idle = self.ids.0.lock();
+        if idle.len() < IDLE_PRODUCERS_MAX {
+            idle.extend(self.state.take());
+        }
+    }
+}
+
+/// The records of one partition that have no outcome yet.
+#[derive(Default)]
+struct PartitionQueue {
+    indexes: VecDeque<usize>,
+    /// The batch of the first records, and their number. A retry must send the same batch, or the leader cannot detect a duplicate.
+    batch: Option<(Bytes, usize)>,
+    last_error: Option<AdminError>,
+}
+
+struct Write<'a> {
+    client: &'a ProxyClient,
+    route: Arc<TopicRoute>,
+    records: &'a [ProxyRecord],
+    lease: Lease<'a>,
+    queues: BTreeMap<PartitionIndex, PartitionQueue>,
+    outcomes: Vec<Option<Outcome>>,
+    batch_bytes: usize,
+    /// Set once a partition has failed for good.
+    has_failed: bool,
+}
+
+impl ProxyClient {
+    /// Returns the outcome of each record within `limit`. A partition has one batch in flight, so retries cannot reorder its records.
+    pub async fn write(
+        &self,
+        ids: &ProducerIds,
+        route: Arc<TopicRoute>,
+        records: &[ProxyRecord],
+        limit: Duration,
+    ) -> Vec<Outcome> {
+        let mut queues = BTreeMap::<PartitionIndex, PartitionQueue>::new();
+        for (index, record) in records.iter().enumerate() {
+            assert!(route.has_partition(record.partition), "the caller checks the partitions");
+            queues.entry(record.partition).or_default().indexes.push_back(index);
+        }
+        let lease = Lease { ids, state: ids.0.lock().pop(), is_in_doubt: true };
+        let (outcomes, deadline) = (vec![None; records.len()], Instant::now() + limit);
+        let mut write = Write {
+            client: self,
+            route,
+            records,
+            lease,
+            queues,
+            outcomes,
+            batch_bytes: BATCH_BYTES,
+            has_failed: false,
+        };
+        let mut retry = self.admin.retry(limit);
+        while !write.queues.is_empty() {
+            write.send_round(deadline).await;
+            if write.queues.values().any(|it| it.last_error.is_some()) {
+                if !retry.pause().await || Instant::now() >= deadline {
+                    break;
+                }
+                // If the lookup fails, the next round tries the same leaders.
+                match timeout_at(deadline, Box::pin(self.look_up(&write.route.name, false))).await {
+                    Ok(Ok(route)) if route.id == write.route.id => write.route = route,
+                    _ => {}
+                }
+            }
+        }
+        write.finish()
+    }
+}
+
+impl Write<'_> {
+    /// Sends one batch of each partition, to all leaders at once.
+    async fn send_round(&mut self, deadline: Instant) {
+        if self.lease.state.is_none() {
+            match in_time(deadline, Box::pin(try_new_identity(&self.client.admin))).await {
+                Ok((id, epoch)) => {
+                    self.lease.state = Some(ProducerState { id, epoch, next_sequences: BTreeMap::new() })
+                }
+                Err(error) => {
+                    return Vec::from_iter(self.queues.keys().copied())
+                        .into_iter()
+                        .for_each(|it| self.fail(it, error.clone()));
+                }
+            }
+        }
+        let (client, route, mut calls) = (self.client, Arc::clone(&self.route), Vec::new());
+        for (leader, batches) in route.by_leader(self.build_batches()) {
+            calls.push(produce(client, &route, leader, batches, deadline));
+        }
+        let mut needs_new_epoch = false;
+        for (partition, result) in join_all(calls).await.into_iter().flatten() {
+            match result {
+                Ok(response) => needs_new_epoch |= self.complete(partition, &response),
+                Err(error) => self.fail(partition, error),
+            }
+        }
+        if needs_new_epoch {
+            self.lease.bump_epoch();
+            self.queues.values_mut().for_each(|it| it.batch = None);
+        }
+    }
+
+    fn build_batches(&mut self) -> Vec<(PartitionIndex, Bytes)> {
+        let producer = self.lease.state.as_ref().expect("the round has a producer id");
+        let batches = self.queues.iter_mut().map(|(&partition, queue)| {
+            let (bytes, _) = queue.batch.get_or_insert_with(|| {
+                let sequence = producer.next_sequences.get(&(self.route.id, partition)).copied().unwrap_or(0);
+                let (mut batch, mut count) =
+                    (BatchBuilder::new(0).producer(producer.id, producer.epoch, sequence), 0);
+                for record in queue.indexes.iter().map(|index| &self.records[*index]) {
+                    if count > 0 && batch.bytes() + record.size() > self.batch_bytes {
+                        break;
+                    }
+                    let headers = record.headers.iter().map(|(key, value)| (&**key, value.as_deref()));
+                    batch.append_at(
+                        count,
+                        record.timestamp,
+                        record.key.as_deref(),
+                        record.value.as_deref(),
+                        headers,
+                    );
+                    count += 1;
+                }
+                (batch.finish().into(), count as usize)
+            });
+            (partition, bytes.clone())
+        });
+        batches.collect()
+    }
+
+    /// Returns true if the producer needs a new epoch: the leader does not accept its sequence, as after an unclean election, or other
+    /// records would get a sequence that an earlier attempt may have written.
+    fn complete(&mut self, partition: PartitionIndex, response: &PartitionProduceResponse) -> bool {
+        let queue = self.queues.get_mut(&partition).expect("the partition was in this round");
+        let (bytes, count) = queue.batch.as_ref().map(|it| (it.0.len(), it.1)).expect("its batch was sent");
+        let name = || self.route.partition(partition);
+        match ErrorCode::from_answer(response.error_code) {
+            ErrorCode::None => {
+                for (offset, index) in (response.base_offset..).zip(queue.indexes.drain(..count)) {
+                    let stamped = Some(response.log_append_time_ms).filter(|it| *it >= 0);
+                    self.outcomes[index] = Some(Ok(Written {
+                        offset,
+                        timestamp: stamped.unwrap_or(self.records[index].timestamp),
+                    }));
+                }
+                let producer = self.lease.state.as_mut().expect("the round has a producer id");
+                let sequence = producer.next_sequences.entry((self.route.id, partition)).or_insert(0);
+                *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
+            }
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => {
+                self.batch_bytes = self.batch_bytes.min(bytes / 2)
+            }
+            code @ (ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
+                let why = format!(
+                    "A record of {bytes} bytes is too large for {}. Raise the topic's max.message.bytes",
+                    name()
+                );
+                let index = queue.indexes.pop_front().expect("the batch has one record");
+                self.outcomes[index] = Some(Err(Arc::new(KafkaError::new(code, why).into())));
+            }
+            code @ (ErrorCode::OutOfOrderSequenceNumber
+            | ErrorCode::DuplicateSequenceNumber
+            | ErrorCode::UnknownProducerId
+            | ErrorCode::InvalidProducerEpoch) => {
+                queue.last_error =
+                    Some(partition_error(&name(), ErrorCode::NotLeaderOrFollower, Some(code.name())));
+                return true;
+            }
+            code => {
+                let mut message = response.error_message.as_deref();
+                for rejected in &response.record_errors {
+                    let index =
+                        usize::try_from(rejected.batch_index).ok().and_then(|it| queue.indexes.get(it));
+                    if let Some(index) = index.filter(|_| !code.is_retriable()) {
+                        let error =
+                            partition_error(&name(), code, rejected.batch_index_error_message.as_deref());
+                        self.outcomes[*index] = Some(Err(Arc::new(error)));
+                        message = Some("not written, because another record of the request was rejected");
+                    }
+                }
+                let error = partition_error(&name(), code, message);
+                self.fail(partition, error);
+                return false;
+            }
+        }
+        let is_in_doubt = queue.last_error.take().is_some() && response.error_code != 0;
+        queue.batch = None;
+        if queue.indexes.is_empty() {
+            self.queues.remove(&partition);
+        }
+        is_in_doubt
+    }
+
+    /// Ends the partition's writes, unless the error is retriable.
+    fn fail(&mut self, partition: PartitionIndex, error: AdminError) {
+        let mut queue = self.queues.remove(&partition).expect("the partition was in this round");
+        if error.is_retriable() {
+            // An earlier error names a better cause than the deadline does.
+            let is_timeout = matches!(&error, AdminError::Kafka(it) if it.code == ErrorCode::RequestTimedOut);
+            queue.last_error = queue.last_error.filter(|_| is_timeout).or(Some(error));
+            self.queues.insert(partition, queue);
+        } else {
+            self.give_up(queue.indexes, error);
+        }
+    }
+
+    fn give_up(&mut self, indexes: VecDeque<usize>, error: AdminError) {
+        let error = Arc::new(error);
+        for index in indexes {
+            self.outcomes[index].get_or_insert_with(|| Err(Arc::clone(&error)));
+        }
+        self.has_failed = true;
+    }
+
+    fn finish(mut self) -> Vec<Outcome> {
+        for queue in std::mem::take(&mut self.queues).into_values() {
+            self.give_up(
+                queue.indexes,
+                queue.last_error.unwrap_or_else(|| ErrorCode::RequestTimedOut.into()),
+            );
+        }
+        self.lease.is_in_doubt = self.has_failed;
+        self.outcomes
+            .into_iter()
+            .map(|it| it.expect("every record is in a queue until it has an outcome"))
+            .collect()
+    }
+}
+
+async fn in_time<T>(
+    deadline: Instant,
+    call: impl Future<Output = Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    timeout_at(deadline, call).await.unwrap_or_else(|_| Err(ErrorCode::RequestTimedOut.into()))
+}
+
+/// Returns a result for each of `batches`.
+async fn produce(
+    client: &ProxyClient,
+    route: &TopicRoute,
+    leader: NodeId,
+    batches: Vec<(PartitionIndex, Bytes)>,
+    deadline: Instant,
+) -> Vec<(PartitionIndex, Result<PartitionProduceResponse, AdminError>)> {
+    let partitions: Vec<PartitionIndex> = batches.iter().map(|it| it.0).collect();
+    let data = batches
+        .into_iter()
+        .map(|(index, bytes)| PartitionProduceData::default().with_index(index).with_records(Some(bytes)));
+    let topic =
+        TopicProduceData::default().with_name(text(&route.name).into()).with_partition_data(data.collect());
+    let request = ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(client.admin.timeout_ms())
+        .with_topic_data(vec![topic]);
+    let call = client.admin.call(Target::Broker(leader), 8..=11, &request);
+    let response = match in_time(
+        deadline,
+        client.at_leader(route, leader, partitions.clone().into_iter(), call),
+    )
+    .await
+    {
+        Ok(response) => response,
+        Err(error) => return partitions.into_iter().map(|index| (index, Err(error.clone()))).collect(),
+    };
+    client.note_throttle(response.throttle_time_ms);
+    let mut results = BTreeMap::new();
+    for result in response.responses.into_iter().flat_map(|it| it.partition_responses) {
+        results.insert(result.index, result);
+    }
+    let omitted = || AdminError::Disconnected(format!("The response of broker {leader} omits a partition"));
+    partitions.into_iter().map(|index| (index, results.remove(&index).ok_or_else(omitted))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sequence_in_doubt_is_never_used_again() {
+        let ids = ProducerIds::default();
+        let return_state = |epoch, is_in_doubt| {
+            let next_sequences = BTreeMap::from([((TopicId::NIL, 0), 5)]);
+            drop(Lease {
+                ids: &ids,
+                state: Some(ProducerState { id: 1, epoch, next_sequences }),
+                is_in_doubt,
+            });
+            ids.0.lock().pop().map(|it| (it.epoch, it.next_sequences.len()))
+        };
+        assert_eq!(return_state(0, false), Some((0, 1)));
+        assert_eq!(return_state(0, true), Some((1, 0)));
+        assert_eq!(return_state(ProducerEpoch::MAX - 1, true), None);
+    }
+}
