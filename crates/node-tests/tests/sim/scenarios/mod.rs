@@ -42,6 +42,9 @@ mod queue;
 #[path = "replaced_logs_test.rs"]
 mod replaced_logs;
 
+#[path = "rest_test.rs"]
+mod rest;
+
 #[path = "wrong_node_test.rs"]
 mod wrong_node;
 
