@@ -1,25 +1,55 @@
-"""`ottla dev-cluster` after a user's mistakes."""
+"""`ottla dev-cluster`: its HTTP ports, and its behaviour after a user's mistakes."""
+import json
 import os
 import re
 import select
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
+import urllib.error
+import urllib.request
 
 import pytest
 
 from rig import places
 from rig.broker import free_port
+from rig.schema_registry import basic
+from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no such command")
-NO_HTTP = ["--override", "http.listener=", "--override", "schema.registry.listener="]
+NO_HTTP = ["--override", "http.listener=", "--override", "rest.listener=", "--override", "schema.registry.listener="]
 
 
 def dev_cluster(directory, port, *options):
     command = [places.OTTLA, "dev-cluster", "--port", str(port), "--data-dir", directory, *options]
     return subprocess.run(command, capture_output=True, text=True, timeout=120)
+
+
+def test_the_rest_ports_follow_those_of_the_registry(tmp_path):
+    assert dev_cluster(tmp_path, 9092, "--prepare").returncode == 0
+    files = "".join((tmp_path / f"node-{node}.properties").read_text() for node in (1, 2, 3))
+    assert re.findall(r"^schema\.registry\.listener=.*:(\d+)$", files, re.MULTILINE) == ["8081", "8082", "8083"]
+    assert re.findall(r"^rest\.listener=.*:(\d+)$", files, re.MULTILINE) == ["8084", "8085", "8086"]
+
+
+def test_a_secure_cluster_prints_the_address_of_its_rest_api(new_broker):
+    cluster = new_broker("dev-rest", start=False)
+    cluster.launch([str(places.OTTLA), "dev-cluster", "--secure", "--nodes", "1", "--port", str(free_port(3)), "--data-dir", str(cluster.data)])
+    try:
+        until("the cluster serves", lambda: "The cluster serves" in cluster.since_start())
+        [url] = re.findall(r"^REST API: (https://localhost:\d+)$", cluster.since_start(), re.MULTILINE)
+        tls = ssl.create_default_context(cafile=cluster.data / "ca.pem")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        with pytest.raises(urllib.error.HTTPError, match="401"):
+            opener.open(f"{url}/brokers", timeout=60)
+        login = basic("admin", (cluster.data / "admin.password").read_text())
+        with opener.open(urllib.request.Request(f"{url}/brokers", headers=login), timeout=60) as response:
+            assert json.load(response) == {"brokers": [1]}
+    finally:
+        cluster.stop()
 
 
 def test_the_command_fails_when_its_nodes_fail(tmp_path):

@@ -41,7 +41,7 @@ def silence(cli: Cli, entries: str, status: int = 0) -> subprocess.CompletedProc
 def test_a_default_node_has_no_warning(tmp_path: Path) -> None:
     port, log = free_port(), tmp_path / "node.log"
     listeners = f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{(controller := free_port())}"
-    overrides = [listeners, f"controller.quorum.voters=1@127.0.0.1:{controller}", "http.listener=", "schema.registry.listener="]
+    overrides = [listeners, f"controller.quorum.voters=1@127.0.0.1:{controller}", "http.listener=", "rest.listener=", "schema.registry.listener="]
     with open(log, "wb") as out:
         node = subprocess.Popen([places.OTTLA, "start", "-d", tmp_path / "data", *(f"-o{it}" for it in overrides)], stdout=out, stderr=out, env={})
     try:

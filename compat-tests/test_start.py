@@ -59,6 +59,17 @@ def test_port_of_a_process_that_is_about_to_end(new_broker):
     until("the broker is ready", lambda: READY in one.since_start())
 
 
+@pytest.mark.ottla_only("it needs a configuration file")
+@pytest.mark.parametrize("owner", ["listeners", "http.listener", "schema.registry.listener"])
+def test_the_default_rest_listener_yields_its_port_to_another_listener_of_the_node(new_broker, owner):
+    one = new_broker("default-rest", start=False)
+    one.port = free_port(2)
+    port = one.port if owner == "listeners" else free_port()
+    overrides = [f"-o{key}=127.0.0.1:{port}" for key in ("rest.listener", owner) if key != "listeners"]
+    one.start([str(places.OTTLA), "start", "--port", str(one.port), "--data-dir", str(one.data), *overrides])
+    assert re.search(rf"REST API: http://localhost:\d+ \(port {port} is in use\)", one.since_start()), one.since_start()
+
+
 def test_a_directory_that_cannot_be(new_broker):
     one = new_broker("no-directory", start=False)
     (one.dir / "file").write_text("")

@@ -95,12 +95,15 @@ def run(tmp_path):
             process.terminate()
 
 
-def register_schema(url, subject, headers=None, context=None):
-    request = urllib.request.Request(f"{url}/subjects/{subject}/versions", json.dumps({"schema": '"string"'}).encode(),
-                                     {"Content-Type": "application/json", **(headers or {})})
+def post(url, body, headers=None, context=None):
+    request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json", **(headers or {})})
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
     with opener.open(request, timeout=60) as response:
-        return json.load(response)["id"]
+        return json.load(response)
+
+
+def register_schema(url, subject, headers=None, context=None):
+    return post(f"{url}/subjects/{subject}/versions", {"schema": '"string"'}, headers, context)["id"]
 
 
 @pytest.mark.java
@@ -132,6 +135,15 @@ def test_the_first_request_of_each_kind_succeeds(run, options):
     assert cluster.call("close") == OK
     cluster.assert_cleaned_up()
     assert cluster.process.stderr.read() == b""
+
+
+def test_every_node_serves_the_rest_api_at_once_and_after_a_restart(run):
+    cluster = run("--nodes=3", "--topic=t").ready()
+    urls = [node["rest_url"] for node in cluster.info["nodes"]]
+    assert cluster.info["rest_url"] == urls[0] and len(set(urls)) == 3
+    assert [post(f"{url}/topics/t/raw", {})["offset"] for url in urls] == [0, 1, 2]
+    assert [cluster.call("kill", node=2), cluster.call("start", node=2)] == [OK, OK]
+    assert post(f"{urls[1]}/topics/t/raw", {})["offset"] == 3
 
 
 def test_a_partition_survives_each_kind_of_outage(run):
@@ -170,6 +182,10 @@ def test_a_secure_cluster_serves_the_settings_that_it_reports(run):
     assert register_schema(cluster.info["schema_registry_url"], "s", login, tls) == 1
     with pytest.raises(urllib.error.HTTPError, match="401"):
         register_schema(cluster.info["schema_registry_url"], "s", context=tls)
+    raw = f"{cluster.info['rest_url']}/topics/t/raw"
+    with pytest.raises(urllib.error.HTTPError, match="401"):
+        post(raw, {}, context=tls)
+    assert post(raw, {}, login, tls)["offset"] == 1
     assert [cluster.call("kill", node=1), cluster.call("start", node=1)] == [OK, OK]
     assert security["password"] not in cluster.call("logs", lines=10_000)["logs"]
 
@@ -232,6 +248,7 @@ def test_a_wrong_command_gets_an_error_and_the_cluster_continues(run):
     (["-onum.partitions"], "use KEY=VALUE"),
     (["-olog.dirs=elsewhere"], "log.dirs is assigned by the cluster"),
     (["-ohttp.listener="], "http.listener is assigned by the cluster"),
+    (["-orest.listener="], "rest.listener is assigned by the cluster"),
     (["-ooffsets.topic.replication.factor=3"], "exceeds the number of nodes"),
     (["--topic=a/b"], "cannot create topic a/b"),
 ])

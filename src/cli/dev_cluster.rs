@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 use super::local_cluster::process::{send_signal, start_command};
 use super::local_cluster::secure::Credentials;
 use super::local_cluster::{NODES_MAX, Topology, props};
-use super::start::{CONSOLE_LINE, REGISTRY_LINE};
+use super::start::{CONSOLE_LINE, REGISTRY_LINE, REST_LINE};
 use super::{CliError, Environment, overrides, read_config, say};
 use crate::schema::message_text;
-use crate::config::{Props, file, schema_registry};
+use crate::config::{Props, file, rest, schema_registry};
 use crate::config::directories::{DirectoryError, MetaProperties};
 use crate::config::property::split_list;
 use crate::env::Env;
@@ -238,6 +238,8 @@ fn properties(args: &DevClusterArgs, member: &Member) -> Props {
         ("log.dirs", &data),
     ]));
     schema_registry::listen_on_loopback(&mut settings, http_port(schema_registry::DEFAULT_PORT));
+    // The registry has one port for each node, so the REST API's default port is free only with a single node.
+    rest::listen_on_loopback(&mut settings, http_port(schema_registry::DEFAULT_PORT + nodes));
     settings
 }
 
@@ -330,7 +332,7 @@ async fn supervise(
                     // The cluster would never be complete.
                     stops.send_replace(());
                 }
-                for start in [REGISTRY_LINE, CONSOLE_LINE] {
+                for start in [REGISTRY_LINE, REST_LINE, CONSOLE_LINE] {
                     if let Some(rest) = message_text::after(&line, start).filter(|_| id == 1) {
                         // The name of the logger follows the address, or a quote in the JSON log format.
                         addresses.extend(rest.split([' ', '"']).next().map(|url| format!("{start}{url}")));
@@ -418,6 +420,30 @@ mod tests {
         prepare(&env, &again).unwrap();
         let (config, _) = read_config(&env, &members[0].config, &Environment::new()).unwrap();
         assert_eq!(config.num_partitions, 7);
+    }
+
+    #[test]
+    fn the_rest_ports_follow_those_of_the_registry_and_avoid_the_kafka_ports() {
+        let rest_ports = |nodes: u16, port: u16| {
+            let args = DevClusterArgs {
+                nodes,
+                port,
+                data_dir: PathBuf::new(),
+                overrides: Vec::new(),
+                secure: false,
+                prepare: true,
+                log: None,
+            };
+            let rest_port = |id| {
+                let member = Member { id, port: port + id - 1, config: PathBuf::new(), data: "data".into() };
+                properties(&args, &member)[rest::LISTENER_KEY].strip_prefix("127.0.0.1:").unwrap().parse().unwrap()
+            };
+            (1..=nodes).map(rest_port).collect::<Vec<u16>>()
+        };
+        assert_eq!(rest_ports(1, 9092), [rest::DEFAULT_PORT]);
+        assert_eq!(rest_ports(3, 9092), [8084, 8085, 8086]);
+        assert_eq!(rest_ports(3, 8086), [0, 0, 0]);
+        assert_eq!(rest_ports(3, 8087), [8084, 8085, 8086]);
     }
 
     /// CVE-2023-24619: the password is in no output, and only the owner can read the files with secrets.

@@ -28,6 +28,8 @@ use crate::node::{Node, READY_LINE, exit_notice};
 pub(super) const CONSOLE_LINE: &str = "The console is at ";
 /// The line with the address of the schema registry begins with this.
 pub(super) const REGISTRY_LINE: &str = "The schema registry is at ";
+/// The line with the address of the REST API begins with this.
+pub(super) const REST_LINE: &str = "REST API: ";
 /// The last line of the banner of a debug build, whose speed says nothing about a release build's.
 const UNOPTIMISED_BUILD: &str =
     "\n  build      unoptimised: for load tests and production, build with --release";
@@ -148,6 +150,9 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
     }
     if let Some(address) = node.registry_address() {
         tracing::info!("{REGISTRY_LINE}{address}");
+    }
+    if let Some(address) = node.rest_address() {
+        tracing::info!("{REST_LINE}{address}");
     }
     if let Some(url) = node.console_url() {
         tracing::info!("{CONSOLE_LINE}{}", announcement.console.describe(url));

@@ -93,6 +93,7 @@ impl Layout {
         let mut settings = self.topology.settings(id);
         settings.extend(props(&[
             ("http.listener", ""),
+            ("rest.listener", ""),
             ("schema.registry.listener", ""),
             // A restarted broker waits for as long as the test keeps the controllers stopped.
             ("initial.broker.registration.timeout.ms", "2147483647"),

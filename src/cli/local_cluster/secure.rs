@@ -104,6 +104,7 @@ impl Credentials {
             ("listener.security.protocol.map", "SASL_SSL:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL"),
             ("inter.broker.listener.name", "INTERNAL"),
             ("http.security.protocol", "SASL_SSL"),
+            ("rest.security.protocol", "SASL_SSL"),
             ("schema.registry.security.protocol", "SASL_SSL"),
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &self.path(&keystore(id))),

@@ -21,7 +21,7 @@ use crate::storage::DirSurvey;
 use crate::types::CollectBTree;
 
 /// The prefixes of the broker settings that only ottla has.
-const OTTLA_PREFIXES: [&str; 17] = [
+const OTTLA_PREFIXES: [&str; 18] = [
     "acks.all.durability",
     "audit.log.",
     "broker.lease.ms",
@@ -36,6 +36,7 @@ const OTTLA_PREFIXES: [&str; 17] = [
     "min.insync.racks",
     "ssl.dynamic.config.enable",
     "remote.storage.",
+    "rest.",
     "schema.registry.",
     "topic.deletion.",
     "topic.policy.",

@@ -41,6 +41,8 @@ const ASSIGNED_SETTINGS: &[&str] = &[
     "http.security.protocol",
     "inter.broker.listener.name",
     "listener.security.protocol.map",
+    "rest.listener",
+    "rest.security.protocol",
     "schema.registry.listener",
     "schema.registry.security.protocol",
 ];
@@ -48,7 +50,7 @@ const ASSIGNED_SETTINGS: &[&str] = &[
 pub(super) struct NodeSettings {
     pub(super) args: StartArgs,
     pub(super) log_file: PathBuf,
-    /// The ports of the HTTP listener and the schema registry.
+    /// The ports of the HTTP listener, the REST API and the schema registry.
     pub(super) http_ports: Vec<u16>,
 }
 
@@ -69,6 +71,7 @@ impl ClusterSettings {
         let mut layout = Layout::new(args.nodes, &pairs).map_err(CliError::Other)?;
         let mut reserve = || layout.reserve_ports(args.nodes).map_err(CliError::Other);
         let http_ports = reserve()?;
+        let rest_ports = reserve()?;
         let registry_ports = cfg!(feature = "schema-registry").then(&mut reserve).transpose()?;
         let internal_ports = args.secure.then(reserve).transpose()?;
 
@@ -94,11 +97,14 @@ impl ClusterSettings {
         let (mut nodes, mut described) = (Vec::new(), Vec::new());
         for (index, id) in layout.topology.node_ids().enumerate() {
             let (http, registry) = (http_ports[index], registry_ports.as_ref().map(|ports| ports[index]));
+            let rest = rest_ports[index];
             let start_args = layout.start_args(id, |topology, settings| {
                 settings.extend(props(DEFAULTS));
                 settings.extend(props(&[
                     ("http.listener", &address(http)),
                     ("http.listener.fallback", "false"),
+                    ("rest.listener", &address(rest)),
+                    ("rest.listener.fallback", "false"),
                     ("schema.registry.listener", &registry.map(address).unwrap_or_default()),
                     ("schema.registry.listener.fallback", "false"),
                 ]));
@@ -121,16 +127,18 @@ impl ClusterSettings {
                 "id": id,
                 "address": layout.topology.address(id),
                 "schema_registry_url": registry.map(url),
+                "rest_url": url(rest),
                 "http_url": url(http),
                 "log_file": log_file.to_string_lossy(),
             }));
-            let http_ports = registry.into_iter().chain([http]).collect();
+            let http_ports = registry.into_iter().chain([http, rest]).collect();
             nodes.push(NodeSettings { args: start_args, log_file, http_ports });
         }
         let description = json!({
             "bootstrap_servers": layout.topology.bootstrap_servers(),
             "schema_registry_url": described[0]["schema_registry_url"],
             "schema_registry_urls": registry_ports.map(|ports| Vec::from_iter(ports.into_iter().map(url)).join(",")),
+            "rest_url": described[0]["rest_url"],
             "cluster_id": layout.cluster_id,
             "data_dir": layout.data_dir().to_string_lossy(),
             "nodes": described,
