@@ -89,7 +89,7 @@ def project(venv: Path, tmp_path: Path) -> Project:
 
 
 def test_three_clients_pass_in_parallel(project: Project) -> None:
-    assert " 14 passed" in project.pytest("-n", "4", "test_clients.py")
+    assert " 15 passed" in project.pytest("-n", "4", "test_clients.py")
 
 
 def test_the_api(project: Project) -> None:

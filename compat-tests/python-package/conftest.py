@@ -10,7 +10,8 @@ import pytest
 def pytest_runtest_call(item):
     """Records the listening sockets of the test's brokers, so that packages_python.py can check that none is left."""
     clusters = [item.funcargs[name] for name in ("kafka_broker", "kafka_cluster") if name in item.funcargs]
-    addresses = [address for cluster in clusters for node in cluster.nodes.values() for address in (node.address, node.schema_registry_url, node.http_url)]
+    nodes = [node for cluster in clusters for node in cluster.nodes.values()]
+    addresses = [address for node in nodes for address in (node.address, node.schema_registry_url, node.rest_url, node.http_url)]
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     listening = {int(row[1].split(":")[1], 16): row[9] for row in rows if row[3] == "0A"}
     with open(os.environ["SOCKETS_FILE"], "a") as file:

@@ -2,6 +2,7 @@
 import asyncio
 import contextlib
 import time
+import urllib.request
 
 import aiokafka
 import aiokafka.helpers
@@ -167,3 +168,10 @@ def test_a_schema_of_one_node_decodes_a_record_on_another(kafka_cluster, secure)
     kafka_cluster.kill(1)
     other = SchemaRegistryClient({"url": kafka_cluster.schema_registry_urls, **settings})
     assert AvroDeserializer(other)(client.consume_one(), context) == {"id": 7}
+
+
+def test_a_record_that_is_posted_to_the_rest_api_is_consumed(kafka_broker):
+    assert kafka_broker.rest_url == kafka_broker.nodes[1].rest_url
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    opener.open(f"{kafka_broker.rest_url}/topics/orders/raw", b"posted", timeout=TIMEOUT_S).close()
+    assert ConfluentKafka(kafka_broker).consume_one() == b"posted"

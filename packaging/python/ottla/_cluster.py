@@ -27,6 +27,7 @@ class Node:
     schema_registry_url: str | None
     http_url: str
     log_file: str
+    rest_url: str | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -81,6 +82,7 @@ class Cluster:
             self.nodes = {node["id"]: _from_json(Node, node) for node in ready["nodes"]}
             self.security = _from_json(Security, ready["security"]) if ready["security"] else None
             self._schema_registry_url: str | None = ready["schema_registry_url"]
+            self._rest_url: str | None = ready.get("rest_url")
             _open[self] = True
         except BaseException:
             self._process.close()
@@ -98,6 +100,13 @@ class Cluster:
     def schema_registry_urls(self) -> str:
         """The registries of all nodes, separated by commas, for a client that must survive the loss of a node."""
         return ",".join(node.schema_registry_url or self.schema_registry_url for node in self.nodes.values())
+
+    @property
+    def rest_url(self) -> str:
+        """The REST API of node 1. Each of `nodes` has its own, which serves every partition."""
+        if self._rest_url is None:
+            raise ClusterError("This ottla binary is older than the REST API")
+        return self._rest_url
 
     def stop(self, node: int) -> None:
         """Shuts a node down gracefully. It keeps its data and its addresses."""
@@ -179,8 +188,8 @@ def _as_properties(settings: Mapping[str, object] | None) -> dict[str, str]:
 
 
 def _from_json(kind: type[T], fields: dict[str, Any]) -> T:
-    """Ignores the fields that a newer binary adds."""
-    return kind(**{field.name: fields[field.name] for field in dataclasses.fields(kind)})
+    """Ignores the fields that a newer binary adds. A field that an older binary lacks keeps its default."""
+    return kind(**{field.name: fields[field.name] for field in dataclasses.fields(kind) if field.name in fields})
 
 
 def logs_for_report(cluster: Cluster) -> str:

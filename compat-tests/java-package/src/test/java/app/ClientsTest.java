@@ -142,6 +142,8 @@ class ClientsTest {
         assertThat(kafka.nodes().get(0).schemaRegistryUrl()).isEqualTo(kafka.schemaRegistryUrl());
         assertThat(kafka.nodes().get(2).logFile()).isRegularFile();
         assertThat(URI.create(kafka.schemaRegistryUrl() + "/subjects").toURL().openStream()).hasContent("[]");
+        assertThat(kafka.nodes().get(0).restUrl()).isEqualTo(kafka.restUrl());
+        assertThat(URI.create(kafka.nodes().get(2).restUrl() + "/brokers").toURL().openStream()).isNotEmpty();
         assertThat(URI.create(kafka.nodes().get(2).httpUrl() + "/metrics").toURL().openStream()).isNotEmpty();
     }
 

@@ -62,6 +62,11 @@ public final class Cluster implements AutoCloseable {
         return (String) description.get("schema_registry_urls");
     }
 
+    /** Returns the URL of the REST API on node 1. Each of {@link #nodes()} has its own, which serves every partition. */
+    public String restUrl() {
+        return (String) description.get("rest_url");
+    }
+
     public String clusterId() {
         return (String) description.get("cluster_id");
     }
@@ -246,6 +251,11 @@ public final class Cluster implements AutoCloseable {
         /** Returns null if the binary was built without the registry. */
         public String schemaRegistryUrl() {
             return (String) fields.get("schema_registry_url");
+        }
+
+        /** Returns the URL of the REST API. */
+        public String restUrl() {
+            return (String) fields.get("rest_url");
         }
 
         /** Returns the URL of the console, the metrics and the health checks. */
