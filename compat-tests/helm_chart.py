@@ -30,6 +30,7 @@ SECURED: Json = {
     "controllers": {"dedicated": True},
     "racks": {"enabled": True},
     "schemaRegistry": {"enabled": True},
+    "rest": {"enabled": True},
     "external": {"enabled": True, "type": "LoadBalancer", "host": "kafka-external-{id}.secured.svc.cluster.local", "annotations": {"broker": "b{id}"}},
     "config": {"delegation.token.secret.key": "from-the-secret"},
     "tls": {"secretName": "tls"},
@@ -207,14 +208,15 @@ def test_the_backup_runs_only_on_request_and_is_scraped_as_its_own_job(offline: 
     assert monitor["spec"]["endpoints"][0]["relabelings"] == [{"targetLabel": "job", "replacement": "ottla-backup"}]
 
 
-def test_the_schema_registry_has_a_port_only_on_request(offline: ControlPlane) -> None:
+@pytest.mark.parametrize(("value", "prefix", "port"), [("schemaRegistry", "schema.registry", 8081), ("rest", "rest", 8082)])
+def test_an_http_api_has_a_port_only_on_request(offline: ControlPlane, value: str, prefix: str, port: int) -> None:
     # An upgrade with --reuse-values has no such section.
     sections: list[dict[str, bool] | None] = [{}, None]
     for section in sections:
-        assert not re.search(r"\b8081\b", render(offline, SECURED | {"schemaRegistry": section}))
+        assert not re.search(rf"\b{port}\b", render(offline, SECURED | {value: section}))
     objects = objects_of(render(offline, SECURED))
-    assert "schema.registry.listener=:8081\n" in settings_of(objects)[0]
-    having = {name for name, it in objects.items() if re.search(r'ort": 8081\b', json.dumps(it))}
+    assert f"{prefix}.listener=:{port}\n{prefix}.security.protocol=SASL_SSL\n" in settings_of(objects)[0]
+    having = {name for name, it in objects.items() if re.search(rf'ort": {port}\b', json.dumps(it))}
     assert having == {("NetworkPolicy", "kafka"), ("Service", "kafka"), ("StatefulSet", "kafka-broker")}
 
 
@@ -554,6 +556,7 @@ def test_a_secured_cluster_with_every_option_serves_a_declared_user(api: Control
     release.helm("upgrade", values=SECURED | {"sasl": {"secretName": "sasl", "superUsers": ["next-admin", "admin"]}})
     assert len(release.roll_out(traffic.check_isr)) == 6
     assert "The schema registry is at https://" in first.container.log() and "The schema registry is at" not in controller.log()
+    assert "REST API: https://" in first.container.log() and "REST API: " not in controller.log()
     assert "Tiered storage cannot run" not in controller.log()
     release.helm("test")
     traffic.stop()
@@ -593,7 +596,7 @@ def test_clients_log_in_with_certificates_and_external_ones_have_their_own_autho
     release.create_secret("public", tls_secret(public, "outside", f"DNS:*.{domain}"))
     release.create_secret("partners", {"ca.crt": partners.certificate.read_text()})
     release.helm("install", values={
-        "brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "replicationFactor": 1, "schemaRegistry": {"enabled": True},
+        "brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "replicationFactor": 1, "schemaRegistry": {"enabled": True}, "rest": {"enabled": True},
         "tls": {"secretName": "tls", "clientAuth": "required", "superUsers": ["CN=kafka"]},
         "external": {"enabled": True, "type": "ClusterIP", "addresses": [f"kafka-external-0.{domain}"], "bootstrap": {"enabled": True},
                      "tls": {"secretName": "public", "clientCaSecretName": "partners"}},

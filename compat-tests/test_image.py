@@ -1,4 +1,5 @@
 """The container image as a replacement for apache/kafka, confluentinc/cp-kafka and bitnami/kafka. It runs in namespaces: see rig/container.py."""
+import json
 import os
 import re
 import shutil
@@ -117,6 +118,8 @@ def test_the_shipped_compose_file_has_a_working_console_and_commands(network):
         node.wait_until_healthy(["ottla", "cluster", "health"])
         node.output("ottla", "topics", "list")
         assert nodes["node-1"].output("wget", "-q", "-O", "-", f"http://{network_address(nodes['node-1'], name)}:8081/subjects") == "[]"
+        brokers = nodes["node-1"].output("wget", "-q", "-O", "-", f"http://{network_address(nodes['node-1'], name)}:8082/brokers")
+        assert sorted(json.loads(brokers)["brokers"]) == [1, 2, 3]
     service = yaml.safe_load((DOCKER / "compose.yaml").read_text())["services"]["apply"]
     applier = Container(network, "apply", mounts={"/resources.yaml": DOCKER / "resources.yaml"}, command=service["command"])
     applier.wait_until_healthy(service["healthcheck"]["test"][1:])
@@ -130,6 +133,7 @@ def test_the_console_is_closed_to_the_network_by_default(network):
     assert "403" in open_console(container, "kafka").stderr
     assert "http://localhost:9404/console inside the container" in container.log()
     assert "The schema registry is at" not in container.log()
+    assert "REST API: " not in container.log()
 
 
 def mounted_files(directory, files):

@@ -5,6 +5,7 @@
 # The console is at http://localhost:9404/console; the other nodes serve it on 9405 and 9406.
 # Clients in containers of the same network use node-1:19092, node-2:19092 and node-3:19092.
 # The schema registry is at http://localhost:18081, and for containers on port 8081 of every node.
+# The REST API is at http://localhost:18082, and for containers on port 8082 of every node.
 # `--profile monitoring` adds Prometheus with alert rules on localhost:9090, and Grafana with a dashboard on localhost:3000.
 
 x-node: &node
@@ -26,6 +27,7 @@ x-environment: &environment
   # A request to a published port is not local to the container. The console has no login here, so keep the ports on 127.0.0.1.
   KAFKA_HTTP_CONSOLE_ALLOW_REMOTE: "true"
   KAFKA_SCHEMA_REGISTRY_LISTENER: ":8081"
+  KAFKA_REST_LISTENER: ":8082"
 
 services:
   node-1:
@@ -35,7 +37,11 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     hostname: node-1
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9404:9404", "127.0.0.1:${OTTLA_REGISTRY_PORT:-18081}:8081"]
+    ports:
+      - "127.0.0.1:9092:9092"
+      - "127.0.0.1:9404:9404"
+      - "127.0.0.1:${OTTLA_REGISTRY_PORT:-18081}:8081"
+      - "127.0.0.1:${OTTLA_REST_PORT:-18082}:8082"
     volumes: ["node-1:/var/lib/ottla"]
     environment:
       <<: *environment

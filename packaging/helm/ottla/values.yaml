@@ -149,6 +149,10 @@ schemaRegistry:
   # Serves the schema registry on port 8081 of the client Service, with the TLS and SASL of the other listeners.
   enabled: false
 
+rest:
+  # Serves the REST API on port 8082 of the client Service, with the TLS and SASL of the other listeners.
+  enabled: false
+
 monitoring:
   serviceMonitor:
     # Needs the Prometheus Operator.
@@ -192,7 +196,7 @@ rollout:
 networkPolicy:
   # Opens the controller and replication ports only to this release's pods.
   enabled: false
-  # The peers that may reach the client and registry ports, and the HTTP port. An empty list allows all.
+  # The peers that may reach the client, registry and REST ports, and the HTTP port. An empty list allows all.
   clients: []
   http: []
 

@@ -42,6 +42,9 @@ listener.name.http.ssl.client.auth=requested
 {{- if (.Values.schemaRegistry).enabled }}
 listener.name.registry.ssl.client.auth=required
 {{- end }}
+{{- if (.Values.rest).enabled }}
+listener.name.rest.ssl.client.auth=required
+{{- end }}
 {{- end }}
 {{- if .Values.sasl.secretName }}
 {{- /* The nodes use PLAIN, because a SCRAM user is stored at formatting and would not follow its Secret. */}}
@@ -63,6 +66,13 @@ schema.registry.listener=:8081
 schema.registry.security.protocol={{ $protocol }}
 {{- if .Values.sasl.secretName }}
 listener.name.registry.plain.sasl.jaas.config=${env:SECRET_JAAS}
+{{- end }}
+{{- end }}
+{{- if (.Values.rest).enabled }}
+rest.listener=:8082
+rest.security.protocol={{ $protocol }}
+{{- if .Values.sasl.secretName }}
+listener.name.rest.plain.sasl.jaas.config=${env:SECRET_JAAS}
 {{- end }}
 {{- end }}
 {{- if .Values.tieredStorage.url }}

@@ -13,7 +13,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "ottla.selector" . | nindent 14 }}
-    - ports: [{port: 9092}{{ if (.Values.schemaRegistry).enabled }}, {port: 8081}{{ end }}]
+    - ports: [{port: 9092}{{ if (.Values.schemaRegistry).enabled }}, {port: 8081}{{ end }}{{ if (.Values.rest).enabled }}, {port: 8082}{{ end }}]
       {{- with .Values.networkPolicy.clients }}
       from: {{ toJson . }}
       {{- end }}

@@ -151,6 +151,9 @@ spec:
             {{- if (.Values.schemaRegistry).enabled }}
             - {name: registry, containerPort: 8081}
             {{- end }}
+            {{- if (.Values.rest).enabled }}
+            - {name: rest, containerPort: 8082}
+            {{- end }}
             - {name: internal, containerPort: 9094}
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9095}

@@ -14,6 +14,9 @@ spec:
     {{- if (.Values.schemaRegistry).enabled }}
     - {name: registry, port: 8081, targetPort: registry}
     {{- end }}
+    {{- if (.Values.rest).enabled }}
+    - {name: rest, port: 8082, targetPort: rest}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
