@@ -46,6 +46,10 @@ fn a_short_run_of_the_benchmark_passes_its_own_checks() {
         "offsets-load",
         "repl3-small",
         "txn-1",
+        "rest-batch",
+        "rest-single",
+        "rest-readers",
+        "rest-body",
     ];
     let said = run(&scenarios, "28592");
     let checked: Vec<f64> = said

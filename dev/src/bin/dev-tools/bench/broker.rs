@@ -87,7 +87,7 @@ pub(crate) fn java() -> PathBuf {
 }
 
 /// A port, at `from` or after it, that nobody listens on.
-fn free_port(from: u16) -> io::Result<u16> {
+pub(super) fn free_port(from: u16) -> io::Result<u16> {
     (from..from.saturating_add(400))
         .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
         .ok_or_else(|| io::Error::other(format!("no free port from {from} on")))

@@ -119,31 +119,45 @@ pub(crate) struct Frame {
 pub(crate) struct Frames {
     pub(crate) file: File,
     pub(crate) frames: Vec<Frame>,
-    pub(crate) shape: Shape,
+    /// The number of different requests for each partition.
+    pub(crate) variants: usize,
 }
 
 impl Frames {
     /// Builds `shape.variants` requests for each partition; those of a partition follow one another.
     pub(crate) fn build(topic: &Topic, shape: Shape) -> io::Result<Frames> {
+        Frames::build_with(topic, shape.variants, |partition, salt, index| {
+            let (batch, records) = batch(&shape, salt);
+            let batch_bytes = batch.len() as u64;
+            Ok((produce(&topic.name, partition, index, batch)?, records, batch_bytes))
+        })
+    }
+
+    /// Builds `variants` requests for each partition. `request` gets the partition, a salt and the request's index, and
+    /// returns the request, its number of records and the size of their batch.
+    pub(crate) fn build_with(
+        topic: &Topic,
+        variants: usize,
+        request: impl Fn(i32, u64, i32) -> io::Result<(Vec<u8>, u64, u64)>,
+    ) -> io::Result<Frames> {
         let mut file = File::from(memfd_create("frames", MemfdFlags::CLOEXEC)?);
         let (mut frames, mut at) = (Vec::new(), 0);
         for partition in 0..topic.partitions {
-            for variant in 0..shape.variants {
-                let (batch, records) = batch(&shape, partition as u64 * 1000 + variant as u64 + 1);
-                let batch_bytes = batch.len() as u64;
-                let bytes = produce(&topic.name, partition, frames.len() as i32, batch)?;
+            for variant in 0..variants {
+                let salt = partition as u64 * 1000 + variant as u64 + 1;
+                let (bytes, records, batch_bytes) = request(partition, salt, frames.len() as i32)?;
                 file.write_all(&bytes)?;
                 frames.push(Frame { at, bytes: bytes.len(), partition, records, batch_bytes });
                 at += bytes.len() as u64;
             }
         }
-        Ok(Frames { file, frames, shape })
+        Ok(Frames { file, frames, variants })
     }
 
     /// Requests for a partition, as indices.
     pub(crate) fn of_partition(&self, partition: i32) -> std::ops::Range<usize> {
-        let first = partition as usize * self.shape.variants;
-        first..first + self.shape.variants
+        let first = partition as usize * self.variants;
+        first..first + self.variants
     }
 }
 

@@ -16,6 +16,7 @@ mod curve;
 mod disk;
 mod frames;
 mod headline;
+mod http;
 mod load;
 mod measure;
 mod overrides;

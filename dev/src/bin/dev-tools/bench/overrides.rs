@@ -32,7 +32,11 @@ impl Overrides {
         let is_paced = is_one_of(&["production", "lagging-consumer", "fixed-rate"]);
         let options = [
             ("--partitions", self.partitions.is_some(), saturates || is_paced || scenario == "curve"),
-            ("--connections", self.connections.is_some(), saturates || scenario == "sites"),
+            (
+                "--connections",
+                self.connections.is_some(),
+                saturates || is_one_of(&["sites", "rest-batch", "rest-single"]),
+            ),
             ("--in-flight", self.in_flight.is_some(), saturates || scenario == "sites"),
             ("--batch-bytes", self.batch_bytes.is_some(), is_one_of(&["produce-max", "repl3-max", "sites"])),
             ("--rate", self.rate.is_some(), is_paced),

@@ -9,6 +9,7 @@ mod memory;
 mod production;
 mod queue;
 mod replication;
+mod rest;
 mod transactions;
 
 use std::io;
@@ -284,6 +285,10 @@ pub(crate) const ALL: &[Scenario] = &[
     queue::ONE_WORKER,
     queue::FIFTY_WORKERS,
     queue::BACKOFF,
+    rest::BATCH,
+    rest::SINGLE_RECORD,
+    rest::READERS,
+    rest::BODY,
     replication::MAX,
     replication::SMALL,
     counts::RECORD,

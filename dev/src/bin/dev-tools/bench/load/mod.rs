@@ -9,6 +9,8 @@ pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod produce;
 pub(crate) mod queue;
+pub(crate) mod rest_produce;
+pub(crate) mod rest_readers;
 pub(crate) mod scatter;
 pub(crate) mod skewed;
 pub(crate) mod transactions;

@@ -17,7 +17,7 @@ use rustix::net::{RecvFlags, recv};
 
 use super::wrong;
 use crate::bench::client::{Client, Topic, until};
-use crate::bench::frames::{Acknowledged, Frames, Shape};
+use crate::bench::frames::{Acknowledged, Frame, Frames, Shape};
 use crate::bench::measure::{Histogram, Usage, Window};
 
 /// When a load ends.
@@ -45,6 +45,42 @@ pub(crate) struct Node {
     pub(crate) address: SocketAddr,
     pub(crate) pid: u32,
     pub(crate) partitions: Vec<i32>,
+}
+
+/// The part of a produce load that depends on the wire protocol.
+pub(crate) trait Protocol {
+    /// Returns the address to which requests for the partitions of `leader` are sent.
+    fn address(&self, leader: &Node) -> SocketAddr;
+
+    /// Checks the response at the start of `bytes` against the request `frame`, whose index is `index`.
+    /// Returns its length and its base offset, or `None` if it is incomplete.
+    fn response(&self, bytes: &[u8], index: usize, frame: &Frame) -> io::Result<Option<(usize, i64)>>;
+}
+
+/// Produce requests for one topic.
+pub(crate) struct KafkaProtocol<'a>(pub(crate) &'a Topic);
+
+impl Protocol for KafkaProtocol<'_> {
+    fn address(&self, leader: &Node) -> SocketAddr {
+        leader.address
+    }
+
+    fn response(&self, bytes: &[u8], index: usize, frame: &Frame) -> io::Result<Option<(usize, i64)>> {
+        let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
+        let Some(response) = rest.get(..i32::from_be_bytes(*length) as usize) else { return Ok(None) };
+        let (correlation, body) =
+            response.split_first_chunk::<4>().ok_or_else(|| wrong("a response without a header"))?;
+        if i32::from_be_bytes(*correlation) != index as i32 {
+            return Err(wrong("responses out of order"));
+        }
+        let acknowledged = Acknowledged::read(body, &self.0.name)
+            .filter(|it| it.partition == frame.partition)
+            .ok_or_else(|| wrong("a response for another partition"))?;
+        if acknowledged.error != 0 {
+            return Err(wrong(format!("Produce: error {}", acknowledged.error)));
+        }
+        Ok(Some((4 + response.len(), acknowledged.base_offset)))
+    }
 }
 
 /// Returns the end offset of each partition, as its leader reports it.
@@ -171,26 +207,23 @@ impl Connection {
         }
     }
 
-    /// Calls `with` for each whole answer: the index of its request, when that was sent, the answer's body.
+    /// Calls `with` for each complete response, with its request, the time when that was sent, and the base offset.
     fn take_answers(
         &mut self,
-        mut with: impl FnMut(usize, Instant, &[u8]) -> io::Result<()>,
+        protocol: &impl Protocol,
+        frames: &Frames,
+        mut with: impl FnMut(&Frame, Instant, i64),
     ) -> io::Result<()> {
         let mut rest = &self.answers[..];
-        while let Some((length, behind)) = rest.split_first_chunk::<4>() {
-            let length = i32::from_be_bytes(*length) as usize;
-            let Some(answer) = behind.get(..length) else { break };
-            let Some((correlation, body)) = answer.split_first_chunk::<4>() else {
-                return Err(wrong("an answer without a header"));
+        while !rest.is_empty() {
+            let Some(&(index, began)) = self.waiting.front() else {
+                return Err(wrong("a response without a request"));
             };
-            let Some((frame, began)) = self.waiting.pop_front() else {
-                return Err(wrong("an answer that nobody asked for"));
-            };
-            if i32::from_be_bytes(*correlation) != frame as i32 {
-                return Err(wrong("answers out of order"));
-            }
-            with(frame, began, body)?;
-            rest = &behind[length..];
+            let frame = &frames.frames[index];
+            let Some((length, base_offset)) = protocol.response(rest, index, frame)? else { break };
+            self.waiting.pop_front();
+            with(frame, began, base_offset);
+            rest = &rest[length..];
         }
         let taken = self.answers.len() - rest.len();
         self.answers.drain(..taken);
@@ -204,15 +237,20 @@ fn partitions_of_connection(led: &[i32], index: usize, count: usize) -> Vec<i32>
 }
 
 /// Opens `count` connections to each leader.
-fn connect(leaders: &[&Node], frames: &Frames, count: usize) -> io::Result<Vec<Connection>> {
+fn connect(
+    protocol: &impl Protocol,
+    leaders: &[&Node],
+    frames: &Frames,
+    count: usize,
+) -> io::Result<Vec<Connection>> {
     let mut connections = Vec::new();
     for (leader, index) in leaders.iter().flat_map(|leader| (0..count).map(move |index| (leader, index))) {
         let partitions = partitions_of_connection(&leader.partitions, index, count);
         // Variant by variant, so that partitions take turns.
-        let mine = (0..frames.shape.variants).flat_map(|variant| {
+        let mine = (0..frames.variants).flat_map(|variant| {
             partitions.iter().map(move |partition| frames.of_partition(*partition).start + variant)
         });
-        let stream = Client::connect(leader.address)?.into_stream();
+        let stream = Client::connect(protocol.address(leader))?.into_stream();
         stream.set_nonblocking(true)?;
         connections.push(Connection {
             frames: mine.collect(),
@@ -243,13 +281,23 @@ impl Tally {
 
 /// Runs the load to its end and checks it.
 pub(crate) fn run(nodes: &[Node], topic: &Topic, plan: &Plan) -> io::Result<Produced> {
-    let frames = Frames::build(topic, plan.shape)?;
+    run_frames(&KafkaProtocol(topic), nodes, topic, &Frames::build(topic, plan.shape)?, plan)
+}
+
+/// Runs a load with these requests instead of those of `plan.shape`, and checks it.
+pub(crate) fn run_frames(
+    protocol: &impl Protocol,
+    nodes: &[Node],
+    topic: &Topic,
+    frames: &Frames,
+    plan: &Plan,
+) -> io::Result<Produced> {
     let batch_records = frames.frames[0].records;
     if frames.frames.iter().any(|frame| frame.records != batch_records) {
         return Err(wrong("batches of different sizes: their offsets could not be checked"));
     }
     let leaders: Vec<&Node> = nodes.iter().filter(|node| !node.partitions.is_empty()).collect();
-    let mut connections = connect(&leaders, &frames, plan.connections)?;
+    let mut connections = connect(protocol, &leaders, frames, plan.connections)?;
     let starts = end_offsets(&leaders, topic)?;
     let mut ledgers: Vec<Ledger> =
         starts.iter().map(|start| Ledger { start: *start, batches: 0, base_sum: 0 }).collect();
@@ -302,7 +350,7 @@ pub(crate) fn run(nodes: &[Node], topic: &Topic, plan: &Plan) -> io::Result<Prod
                         Sending { frame, sent: 0, began: Instant::now() }
                     }
                 };
-                connection.push(&frames, sending)?;
+                connection.push(frames, sending)?;
             }
         }
         if stopping && connections.iter().all(|c| c.sending.is_none() && c.waiting.is_empty()) {
@@ -325,15 +373,8 @@ pub(crate) fn run(nodes: &[Node], topic: &Topic, plan: &Plan) -> io::Result<Prod
             connection.pull(&mut buffer)?;
             let now = Instant::now();
             let counts = warm && usage.is_none();
-            connection.take_answers(|index, sent, body| {
-                let frame = &frames.frames[index];
-                let answer = Acknowledged::read(body, &topic.name)
-                    .filter(|answer| answer.partition == frame.partition)
-                    .ok_or_else(|| wrong("an answer to something else"))?;
-                if answer.error != 0 {
-                    return Err(wrong(format!("Produce: error {}", answer.error)));
-                }
-                ledgers[frame.partition as usize].add(answer.base_offset);
+            connection.take_answers(protocol, frames, |frame, sent, base_offset| {
+                ledgers[frame.partition as usize].add(base_offset);
                 total_records += frame.records;
                 total_bytes += frame.batch_bytes;
                 last_answer = now;
@@ -343,7 +384,6 @@ pub(crate) fn run(nodes: &[Node], topic: &Topic, plan: &Plan) -> io::Result<Prod
                     tally.batch_bytes += frame.batch_bytes;
                     tally.acknowledged.add(now - sent);
                 }
-                Ok(())
             })?;
         }
         if stopping && last_answer.max(now).elapsed() > Duration::from_secs(60) {
