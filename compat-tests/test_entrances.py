@@ -167,10 +167,10 @@ ENTRANCES = [
     Entrance("apply", "CLIENT", apply, "controllermutation", one_guess_per_connection),
     Entrance("registry-kafka", "CLIENT", register_over_kafka, "produce", one_guess_per_connection, ("broker/src/api/operations/schema_registry.rs",)),
     Entrance("registry-http", "registry", register_over_http, "produce", guess_at_registry, ("http/src/http/schema_registry.rs",)),
-    Entrance("console", "http", lambda user: produce_in_console(user, "open-on-2"), "produce", guess_in_console, ("http/src/http/console/dialer.rs",)),
+    Entrance("console", "http", lambda user: produce_in_console(user, "open-on-2"), "produce", guess_in_console, ("http/src/http/dialer.rs",)),
     Entrance("console-other-broker", "http", lambda user: produce_in_console(user, "open-on-3"), "produce", guess_in_console,
              ("broker/src/api/operations/act_as_user.rs",)),
-    Entrance("rest", "rest", lambda user: produce_over_http(user, "open-on-2"), "produce", guess_at_rest_api),
+    Entrance("rest", "rest", lambda user: produce_over_http(user, "open-on-2"), "produce", guess_at_rest_api, ("http/src/http/rest/mod.rs",)),
     Entrance("rest-other-broker", "rest", lambda user: produce_over_http(user, "open-on-3"), "produce", guess_at_rest_api),
     Entrance("metrics", "http", scrape, None, takes_no_password, ("http/src/http/routes.rs",)),
 ]

@@ -62,6 +62,11 @@ def stored(broker, topic):
     return [(it.key(), it.value()) for it in records(broker, topic)]
 
 
+def delete_records(broker, topic, partition, before):
+    [deleted] = admin_at(broker.bootstrap).delete_records([TopicPartition(topic, partition, before)]).values()
+    deleted.result(60)
+
+
 def v3(topic):
     return f"/v3/clusters/any/topics/{topic}/records"
 
@@ -84,7 +89,7 @@ def json_values(body):
 def test_the_metadata_routes_describe_the_cluster(broker, rest, topic):
     events = topic(partitions=2, config={"retention.ms": "123456789"})
     rest.write(events, "a", "b", "c", partition=1)
-    admin_at(broker.bootstrap).delete_records([TopicPartition(events, 1, 1)]).popitem()[1].result(60)
+    delete_records(broker, events, 1, 1)
     partitions = [{"partition": it, "leader": 1, "replicas": [{"broker": 1, "leader": True, "in_sync": True}]} for it in (0, 1)]
     described = ok(rest.get(f"/topics/{events}"))
     assert (described["name"], described["configs"]["retention.ms"], described["partitions"]) == (events, "123456789", partitions)
@@ -98,12 +103,14 @@ def test_the_metadata_routes_describe_the_cluster(broker, rest, topic):
 def test_what_does_not_exist_gets_404(rest, topic):
     events, one = topic(), {"records": [{"value": ""}]}
     below = ["", "/offsets", "/records", "/stream"]
+    assert error_code(rest.get(f"/topics/{events}/partitions/first/offsets")) == 404
     assert {error_code(rest.get(f"/topics/missing{it}")) for it in ["", "/partitions", "/stream", *(f"/partitions/0{it}" for it in below)]} == {40401}
     assert {error_code(rest.get(f"/topics/{events}/partitions/1{it}")) for it in below} == {40402}
-    writes = [rest.post("/topics/missing", one), rest.post("/topics/missing/raw", b"x"), rest.post(v3("missing"), {}), rest.receive("g/missing")]
+    writes = [rest.post("/topics/missing", one), rest.post("/topics/missing/raw", b"x"),
+              rest.post(v3("missing"), {"value": text("x")}), rest.receive("g/missing")]
     assert [error_code(it) for it in writes] == [40401] * 4
     writes = [rest.post(f"/topics/{events}/partitions/1", one), rest.post(f"/topics/{events}/raw", b"x", partition=1),
-              rest.post(v3(events), {"partition_id": 1})]
+              rest.post(v3(events), {"partition_id": 1, "value": text("x")})]
     assert [error_code(it) for it in writes] == [40402] * 3
     assert (error_code(rest.get("/none")), error_code(rest.request("DELETE", f"/topics/{events}"))) == (404, 405)
     consumers = rest.post("/consumers/g", {"name": "one"})
@@ -198,7 +205,7 @@ def test_v3_produces_one_record(broker, rest, topic):
 
 def test_v3_reports_each_entry_of_a_batch_and_each_object_of_a_body(rest, topic):
     events = topic()
-    entries = [{"value": text("a")}, {"value": {"type": "BINARY", "data": "?"}}, {"partition_id": 1}, {"value": text("b")}]
+    entries = [{"value": text("a")}, {"value": {"type": "BINARY", "data": "?"}}, {"partition_id": 1, "value": text("x")}, {"value": text("b")}]
     batch = ok(rest.post(v3(events) + ":batch", {"entries": [{"id": str(number), **it} for number, it in enumerate(entries)]}), 207)
     assert [(it["id"], it["offset"]) for it in batch["successes"]] == [("0", 0), ("3", 1)]
     assert [(it["id"], it["error_code"]) for it in batch["failures"]] == [("1", 400), ("2", 40402)]
@@ -239,7 +246,7 @@ def test_an_invalid_request_writes_nothing(broker, rest, topic):
         assert error_code(rest.post(path, {"records": [good]}, headers)) == code, headers
     for parameters in [{"keys": "a"}, {"partition": "x"}, {"header": "no-colon"}, {"schema": "first"}]:
         assert error_code(rest.post(f"{path}/raw", b"1", **parameters)) == 400, parameters
-    assert [error_code(rest.post(v3(events), it)) for it in (b"{", {"timestamp": "noon"}, {"values": {}})] == [400, 400, 422]
+    assert [error_code(rest.post(v3(events), it)) for it in (b"{", {"timestamp": "noon", "value": text("x")}, {"values": {}}, {})] == [400, 400, 422, 422]
     assert log_ends(broker, events, [0]) == [0]
 
 
@@ -305,6 +312,12 @@ def test_avro_takes_and_returns_its_json_encoding(broker, rest, topic):
     assert rest.values(events, "avro") == notes
 
 
+def test_only_a_validated_topic_rejects_the_schema_of_another_subject(broker, rest, topic):
+    schema_id = Registry(broker).register("elsewhere", '"boolean"')
+    topics = [topic(suffix="-open"), topic(config=VALIDATED, suffix="-validated")]
+    assert [rest.produce(it, [{"value": True}], "avro", value_schema_id=schema_id).status for it in topics] == [200, 422]
+
+
 def test_a_missing_or_unusable_schema_is_named(broker, rest, topic):
     events, schema = topic(), ITEMS["avro"][1]
     ok(rest.produce(events, [{"value": ITEM}], "avro", value_schema=schema))
@@ -368,7 +381,7 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(broker, rest, to
 def test_records_are_read_by_offset_within_the_bounds(broker, rest, topic):
     events, values = topic(), [str(it) * 100 for it in range(10)]
     rest.write(events, *values)
-    admin_at(broker.bootstrap).delete_records([TopicPartition(events, 0, 2)]).popitem()[1].result(60)
+    delete_records(broker, events, 0, 2)
     for parameters, start, end in [({}, 2, 10), ({"offset": 7}, 7, 10), ({"offset": 10}, 10, 10), ({"offset": "latest"}, 10, 10),
                                    ({"offset": 4, "max_records": 2}, 4, 6), ({"offset": "earliest", "max_bytes": 1}, 2, 3)]:
         response = rest.read(events, **parameters)
@@ -455,18 +468,27 @@ def test_a_stream_of_many_partitions_skips_nothing_when_it_resumes(broker, rest,
     assert seen == set(values)
 
 
-def test_a_stream_reports_a_gap_and_reads_new_partitions_from_their_start(broker, rest, topic):
-    events, admin = topic(), admin_at(broker.bootstrap)
+def test_a_stream_reports_a_gap(broker, rest, topic):
+    events = topic()
     with rest.stream(events) as stream:
         start = stream.first_id()
     rest.write(events, "a", "b", "c")
-    admin.delete_records([TopicPartition(events, 0, 2)]).popitem()[1].result(60)
+    delete_records(broker, events, 0, 2)
     with rest.stream(events, start) as stream:
         assert vars(stream.event()) == {"name": "gap", "data": {"partition": 0, "from_offset": 0, "to_offset": 2}}
         assert stream.values(1) == ["c"]
-        admin.create_partitions([NewPartitions(events, 2)])[events].result(60)
-        fill(broker, events, ["d"], partition=1)
-        assert stream.values(1) == ["d"]
+
+
+@pytest.mark.long
+def test_a_stream_reads_new_partitions_from_their_start(broker, rest, topic):
+    events = topic()
+    with rest.stream(events) as stream:
+        start = stream.first_id()
+        admin_at(broker.bootstrap).create_partitions([NewPartitions(events, 2)])[events].result(60)
+        fill(broker, events, ["a"], partition=1)
+        assert stream.values(1) == ["a"]
+    with rest.stream(events, start) as stream:
+        assert stream.values(1) == ["a"]
 
 
 def test_a_stream_ends_with_its_topic_and_does_not_resume_in_a_recreated_one(broker, rest, topic):

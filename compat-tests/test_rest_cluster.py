@@ -196,7 +196,7 @@ def test_offsets_can_be_reset_once_the_workers_have_left(cluster, nodes, name):
     ok(nodes[0].settle(queue, "accept", *nodes[1].take(queue)))
     assert queues.members(site, name) == 1
     until("the broker leaves the group", lambda: queues.members(site, name) == 0, 30, every=0.25)
-    site.run(f"groups reset-offsets {name} --topic {name} --to-earliest --execute")
+    site.run(f"groups reset-offsets {name} --topic {name} --to-earliest")
     assert deliveries(nodes[1].take(queue)) == [("a", 1)]
 
 
@@ -219,10 +219,10 @@ def test_a_write_under_min_isr_gets_500(cluster, nodes, name):
     events = create(cluster, name, **{"min.insync.replicas": "3"})
     cluster.node(3).stop()
     until("the ISR shrinks", lambda: cluster.in_sync(events, 2, [cluster.node(1)]))
-    v3 = f"/v3/clusters/c/topics/{events}/records"
+    v3, record = f"/v3/clusters/c/topics/{events}/records", {"value": {"data": "YQ=="}}
     with ThreadPoolExecutor() as pool:
         sent = [pool.submit(nodes[0].produce, events, [{"value": "a"}]), pool.submit(nodes[1].post, f"/topics/{events}/raw", b"a"),
-                pool.submit(nodes[1].post, v3, {}), pool.submit(nodes[0].post, f"{v3}:batch", {"entries": [{"id": "a"}]})]
+                pool.submit(nodes[1].post, v3, record), pool.submit(nodes[0].post, f"{v3}:batch", {"entries": [{"id": "a", **record}]})]
     *single, batch = [it.result() for it in sent]
     assert [error_code(it) for it in single] == [50003] * 3 and [it["error_code"] for it in single[0].json()["offsets"]] == [50003]
     assert (ok(batch, 207)["successes"], [it["error_code"] for it in batch.json()["failures"]]) == ([], [50003])

@@ -27,7 +27,7 @@ BODY, WAITING = MIB, 20
 
 @pytest.fixture(scope="module")
 def broker(request):
-    """Bodies have a budget of 8 MiB, of which one user gets 2 MiB."""
+    """Bodies have a budget of 8 MiB. The clients have no login, so the share of one user does not apply."""
     node = Broker("rest-limits", FAST_QUEUES | {"rest.max.request.bytes": BODY, "rest.max.waiting.requests": WAITING, "message.max.bytes": 4 * MIB,
                                                 "queued.max.request.bytes": 64 * MIB})
     enable_http(node)
@@ -85,7 +85,8 @@ def test_the_items_of_a_request_are_limited(rest, topic):
     assert [error_code(rest.settle(f"g/{events}", "accept", *[{"receipt": "x"}] * it)) for it in (500, 501)] == [400, 413]
     assert [rest.receive(f"g/{events}", max_records=it).status for it in (500, 501)] == [200, 400]
     entries = [{"id": str(it), "value": {"schema_id": 1000 + it, "data": 1}} for it in range(101)]
-    assert [rest.post(f"/v3/clusters/c/topics/{events}/records:batch", {"entries": it}).status for it in (entries[1:], entries)] == [207, 413]
+    failures = ok(rest.post(f"/v3/clusters/c/topics/{events}/records:batch", {"entries": entries}), 207)["failures"]
+    assert [it["error_code"] for it in failures] == [42205] * 100 + [413]
     assert [rest.get("/topics", {"Padding": "x" * it}).status for it in (31 << 10, 32 << 10)] == [200, 431]
 
 
@@ -132,7 +133,7 @@ def test_stalled_clients_are_disconnected_and_a_quiet_stream_is_not(broker, rest
 def test_stalled_senders_yield_their_memory(rest, topic):
     path = f"/topics/{topic()}/raw"
     with contextlib.ExitStack() as stack:
-        senders = [stack.enter_context(rest.send("POST", path, {"Content-Length": str(BODY)}, bytes(BODY - 1))) for _ in range(2)]
+        senders = [stack.enter_context(rest.send("POST", path, {"Content-Length": str(BODY)}, bytes(BODY - 1))) for _ in range(8)]
         began = time.monotonic()
         until("a sender is evicted", lambda: ok(rest.post(path, bytes(BODY))) and select.select(senders, [], [], 0)[0])
         assert time.monotonic() - began < 9, "sooner than the timeout of a body"
@@ -148,11 +149,11 @@ def test_a_stream_has_at_most_1000_partitions(rest, topic):
 
 
 @pytest.mark.long
-def test_the_share_group_memberships_of_a_user_are_limited(rest, topic):
+def test_the_share_group_memberships_are_limited(rest, topic):
     events = topic()
     with ThreadPoolExecutor(8) as pool:
-        statuses = list(pool.map(lambda it: rest.receive(f"group-{it}/{events}").status, range(600)))
-    assert set(statuses) == {200, 503} and statuses.count(200) >= 498
+        statuses = list(pool.map(lambda it: rest.receive(f"group-{it}/{events}").status, range(1100)))
+    assert set(statuses) == {200, 503} and statuses.count(200) >= 990
     until("the idle members leave", lambda: rest.receive(f"another/{events}").status == 200)
 
 

@@ -121,7 +121,8 @@ def test_each_route_needs_its_permission(cluster, user, allowed, node):
     rest = as_user(cluster, user, node)
     needs = {
         "describe": [rest.get(f"/topics/shop{it}") for it in ("", "/partitions", "/partitions/0", "/partitions/0/offsets")],
-        "write": [rest.produce("shop", [{"value": "x"}]), rest.post("/topics/shop/raw", b"x"), rest.post("/v3/clusters/c/topics/shop/records", {})],
+        "write": [rest.produce("shop", [{"value": "x"}]), rest.post("/topics/shop/raw", b"x"),
+                  rest.post("/v3/clusters/c/topics/shop/records", {"value": {"data": "eA=="}})],
         "read": [rest.read("shop"), *([] if "read" in allowed else [rest.get("/topics/shop/stream")])],
         "group": [rest.receive("shop/shop")],
     }
@@ -145,8 +146,11 @@ def test_a_stream_ends_when_its_permission_is_revoked_or_its_token_expires(clust
     with erin.stream("shop") as revoked, with_token(cluster, "reader", 3).stream("shop") as expiring:
         revoked.first_id()
         Site(cluster).run("users leave erin shop")
-        events = [it.event() for it in (revoked, expiring)]
-    assert [(it.name, it.data["error_code"]) for it in events] == [("error", DENIED), ("error", 40101)]
+        event = revoked.event()
+        assert (event.name, event.data["error_code"]) == ("error", DENIED)
+        for stream in (revoked, expiring):
+            with pytest.raises(EOFError):
+                stream.event()
 
 
 def test_a_cached_schema_is_not_lent_to_another_user(cluster):
@@ -180,13 +184,13 @@ def test_one_user_gets_half_of_the_waiting_requests(cluster):
     alice, bob, carol = (as_user(cluster, it, 1) for it in ("alice", "bob", "carol"))
 
     def poll(user):
-        return user.read("shop", offset="latest", timeout=1)
+        return user.read("shop", offset="latest", timeout=1000)
 
     with contextlib.ExitStack() as streams:
         for user in (alice, bob):
             for _ in range(2):
                 streams.enter_context(user.stream("shop")).first_id()
-            assert [error_code(it) for it in (poll(user), user.get("/topics/shop/stream"), user.receive("shop/shop", timeout=1))] == [503] * 3
+            assert [error_code(it) for it in (poll(user), user.get("/topics/shop/stream"), user.receive("shop/shop", timeout=9000))] == [503] * 3
         assert error_code(poll(carol)) == 503
         carol.write("shop", "a request that does not wait is served")
     until("the closed streams free their places", lambda: poll(alice).status == 200, 5)
