@@ -9,6 +9,7 @@ mod memory;
 mod production;
 mod queue;
 mod replication;
+mod rest;
 mod transactions;
 
 use std::io;
@@ -285,6 +286,10 @@ pub(crate) const ALL: &[Scenario] = &[
     queue::FIFTY_WORKERS,
     queue::BACKOFF,
     queue::BACKOFF_WITH_WORK,
+    rest::BATCH,
+    rest::SINGLE_RECORD,
+    rest::READERS,
+    rest::BODY,
     replication::MAX,
     replication::SMALL,
     counts::RECORD,
