@@ -93,11 +93,11 @@ def node(request):
     made.broker.end(getattr(request.session, "some_failed", False))
 
 
-def write(site, topic, items):
-    """`items` are (partition, key, value, headers)."""
+def write(site, topic, items, timestamp=0):
+    """`items` are (partition, key, value, headers). The timestamp 0 stands for now."""
     producer, errors = Producer({"bootstrap.servers": site.bootstrap, "enable.idempotence": True}), []
     for partition, key, value, headers in items:
-        producer.produce(topic, value, key, partition, headers=headers, on_delivery=lambda error, _: errors.append(error))
+        producer.produce(topic, value, key, partition, headers=headers, timestamp=timestamp, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(60) == 0 and not any(errors), errors
 
 
@@ -142,6 +142,11 @@ def rows(site, queue, *fields):
 
 def counts(report):
     return {key: value for key, value in report.items() if type(value) is int and value}
+
+
+def replay_with_warnings(site, arguments):
+    done = subprocess.run(site.command(f"dead-letters replay {arguments} --json"), capture_output=True, text=True, timeout=120, check=True)
+    return counts(json.loads(done.stdout)), done.stderr
 
 
 def until_letters(node, queue, count):
@@ -317,6 +322,74 @@ def test_a_share_letter_is_produced_on_request_or_if_its_origin_is_deleted(node,
     write(node, queue, read(node, queue))
     assert node.json(f"dead-letters replay {queue}", status=0 if copies else 1)["replayed_earlier"] == (12 if copies else 8)
     assert counted(read(node, name)) == counted([it for it in sent if it[0]] + [it for it in bad(sent) if copies or it[0]])
+
+
+@redelivers
+def test_a_record_that_retention_deletes_soon_is_produced(node, name):
+    queue, old = f"dlq.{name}", (2, b"key", b"bad and old", HEADERS)
+    with failed_jobs(node, name, 2) as worker:
+        # The default retention is 168 hours.
+        write(node, name, [old], timestamp=int((time.time() - 160 * 3600) * 1000))
+        worker.work(1)
+        until_letters(node, queue, 2)
+    until("the worker has left", lambda: not node.json(f"groups describe {name}")["groups"][0]["members"])
+    report, warnings = replay_with_warnings(node, queue)
+    assert report == {"redelivered": 1, "produced": 1}
+    assert "Retention will soon delete" in warnings and "has no members" in warnings
+    assert counted(read(node, name)) == counted([*orders(2), old, old])
+
+
+@redelivers
+def test_again_recovers_a_redelivered_record_that_was_deleted(node, name):
+    queue, first = f"dlq.{name}", TopicPartition(name, 1, 1)
+    with failed_jobs(node, name, 2, copies=True):
+        pass
+    assert counts(node.json(f"dead-letters replay {queue}")) == {"redelivered": 1}
+    answered(lambda: admin_at(node.bootstrap).delete_records([first])[first].result(60))
+    assert counts(node.json(f"dead-letters replay {queue} --again")) == {"produced": 1}
+    assert counted(read(node, name)) == counted(orders(2))
+
+
+def test_again_replays_each_letter_once_per_round_through_kills(node, name):
+    queue = queue_of(node, name, 60)
+    node.run(f"dead-letters replay {queue}")
+    node.replay_through_kills(f"{queue} --again")
+    assert "The next round is --again=2" in node.run(f"dead-letters replay {queue} --again")
+    assert numbers(node, name) == 2 * list(range(60))
+    since = int(time.time() * 1000)
+    write(node, queue, [letter(name, n, b"%d" % n) for n in (1000, 1001)])
+    assert node.json(f"dead-letters replay {queue} --limit 1")["produced"] == 1
+    assert counts(node.json(f"dead-letters replay {queue} --again=2 --replayed-since {since}")) == {"produced": 1}
+    assert numbers(node, name)[120:] == [1000, 1000]
+
+
+@redelivers
+@pytest.mark.parametrize("is_one_run", [True, False])
+def test_letters_of_different_records_at_one_offset_are_all_replayed(node, name, is_one_run):
+    queue = f"dlq.{name}"
+    with failed_jobs(node, name, 2, copies=True):
+        pass
+    # Before it was restored or recreated, the topic had other records at that offset.
+    [(_, key, value, headers)] = read(node, queue)
+    write(node, queue, [(0, key, b"earlier", headers), (0, key, value, [("job", b"earlier"), *headers])])
+    if is_one_run:
+        assert counts(node.json(f"dead-letters replay {queue}")) == {"redelivered": 1, "produced": 2}
+    else:
+        assert counts(node.json(f"dead-letters replay {queue} --from-offset 1")) == {"produced": 2}
+        assert counts(node.json(f"dead-letters replay {queue}")) == {"redelivered": 1, "replayed_earlier": 2}
+    assert counted(read(node, name)) == counted([*orders(2), (1, key, b"earlier", HEADERS), (1, key, value, [("job", b"earlier"), *HEADERS])])
+
+
+def test_a_compacted_topic_is_produced_to_only_on_request(node, name):
+    queue = queue_of(node, name, 0, **{"cleanup.policy": "compact"})
+    write(node, name, [(0, b"key", b"9", [])])
+    share = [(f"__dlq.errors.{key}", text) for key, text in {"topic": name, "partition": "0", "offset": "5", "group": "workers"}.items()]
+    write(node, queue, [(0, b"key", b"1", letter(name, 4)[3]), (0, b"key", b"2", share)])
+    report = node.json(f"dead-letters replay {queue}", status=1)
+    assert counts(report) == {"failed": 2} and "Pass --produce" in report["failures"][0]["error"]["message"]
+    assert numbers(node, name) == [9]
+    report, warnings = replay_with_warnings(node, f"{queue} --produce")
+    assert report == {"produced": 2} and "replaces any newer value" in warnings
 
 
 def test_share_letters_are_produced_where_the_broker_cannot_redeliver(node, name):

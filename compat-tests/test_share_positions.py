@@ -1,4 +1,6 @@
 """Backups and mirrors keep the position of a share group: it may repeat records, but skips none."""
+import subprocess
+
 import pytest
 from rig.backup import Store
 from rig.broker import Broker
@@ -45,6 +47,10 @@ def until_synced(source, target, name, limit):
     """Waits for a round of the share group sync, which shows in a copied setting."""
     source.run(f"configs set --group {name} {LIMIT}={limit}")
     until("the setting is copied", lambda: settings(target, name).get(LIMIT) == str(limit), every=0.25)
+
+
+def warnings_of(site, arguments):
+    return subprocess.run(site.command(arguments), capture_output=True, text=True, timeout=120, check=False).stderr
 
 
 def test_a_restore_continues_at_the_chosen_point_with_the_settings(source, target, name, tmp_path):
@@ -111,6 +117,39 @@ def test_a_failover_continues_at_the_copied_offset_and_a_failback_copies_it_back
     until_offset(source, name, 11)
     source.run(f"mirror promote {name}-back --yes")
     assert take_rest(source, name) == ["11"]
+
+
+def test_a_failover_names_the_command_that_repeats_a_recent_replay(source, target, name):
+    letters = f"dlq.{name}"
+    create_queue(source, name, 3)
+    take(source, name, 3)
+    source.run(f"topics create {letters}")
+    origin = {"topic": name, "partition": 0, "offset": 1, "group": name}
+    source.run(f"produce {letters} " + " ".join(f"-H __dlq.errors.{key}={text}" for key, text in origin.items()), "1\n")
+    assert source.json(f"dead-letters replay {letters}")["redelivered"] == 1
+    # The copy gets the replay's state and a start offset beyond the record, as it does if the source is lost before the next sync.
+    assert take(source, name, 1) == ["1"]
+    mirror(target, source, name, f"{name},{letters}.*")
+    until_offset(target, name, 3)
+    for topic in (name, letters, f"{letters}.replays"):
+        target.until_copy_of(source, topic)
+    assert f"dead-letters replay {letters} --again --replayed-since" in warnings_of(target, f"mirror failover {name} --yes")
+    assert target.json(f"dead-letters replay {letters} --again --replayed-since 1h")["redelivered"] == 1
+    assert take(target, name, 1) == ["1"]
+
+
+def test_a_switch_warns_of_a_dead_letter_topic_that_is_not_mirrored(source, target, name):
+    letters = f"dlq.{name}"
+    source.run(f"topics create {letters} --config errors.deadletterqueue.group.enable=true")
+    create_queue(source, name, 1, settings=f"{DEAD_LETTERS}={letters}")
+    take(source, name, 1)
+    mirror(target, source, name)
+    until("the group is synced", lambda: status(target, name) and DEAD_LETTERS in settings(target, name), every=0.25)
+    warning = f"dead-letter topic {letters} of share group {name} does not exist here"
+    for switch in ("promote", "failover"):
+        assert warning in warnings_of(target, f"mirror {switch} {name} --dry-run")
+    target.run(f"topics create {letters}")
+    assert warning not in warnings_of(target, f"mirror failover {name} --dry-run")
 
 
 def test_a_failback_rewinds_a_group_that_began_among_the_diverged_records(source, target, name):

@@ -38,9 +38,15 @@ enum Action {
         /// Replay at most this many letters per second
         #[arg(long, value_name = "COUNT")]
         rate: Option<NonZeroU32>,
-        /// Produce the records of share groups again, for all groups of their topic
+        /// Produce the records of share groups again, for all groups of their topic, and allow producing to a compacted topic
         #[arg(long)]
         produce: bool,
+        /// Also replay the letters that are marked as replayed. Each round replays a letter once, however often it is run
+        #[arg(long, value_name = "ROUND", num_args = 0..=1, require_equals = true, default_missing_value = "1", value_parser = clap::value_parser!(u32).range(1..))]
+        again: Option<u32>,
+        /// With --again, only letters that were replayed from this time on
+        #[arg(long, value_name = "TIME", requires = "again")]
+        replayed_since: Option<String>,
     },
 }
 
@@ -80,14 +86,16 @@ struct SelectionArgs {
     state_topic: Option<String>,
 }
 
+fn time_of(cx: &Context<'_>, text: &str, now: Ms) -> Result<Ms, AdminError> {
+    time_warning(text, now).inspect(|it| cx.out.warn_once(it));
+    parse_time(text, now)
+}
+
 impl SelectionArgs {
     fn selection(&self, cx: &Context<'_>) -> Result<Selection, AdminError> {
         let now = cx.env.clock.now();
-        let time = |text: &Option<String>, default: Ms| {
-            let Some(text) = text else { return Ok(default) };
-            time_warning(text, now).inspect(|it| cx.out.warn_once(it));
-            parse_time(text, now)
-        };
+        let time =
+            |text: &Option<String>, default: Ms| text.as_ref().map_or(Ok(default), |it| time_of(cx, it, now));
         let times = time(&self.since, Ms::MIN)?..time(&self.until, Ms::MAX)?;
         let offsets =
             self.from_offset.unwrap_or(0)..self.to_offset.map_or(Offset::MAX, |it| it.saturating_add(1));
@@ -104,6 +112,7 @@ impl SelectionArgs {
                 .clone()
                 .unwrap_or_else(|| dead_letters::default_state_topic(&self.topic)),
             replays_max: self.max_replays,
+            round: 0,
             partition: self.partition,
             offsets,
             times,
@@ -117,10 +126,17 @@ impl SelectionArgs {
 pub(in crate::cli) async fn run(cx: &Context<'_>, args: &DeadLettersArgs) -> Result<(), AdminError> {
     match &args.action {
         Action::List(selection) => list(cx, &selection.selection(cx)?).await,
-        Action::Replay { selection, dry_run, limit, rate, produce } => {
-            let options =
-                ReplayOptions { is_dry_run: *dry_run, always_produces: *produce, limit: *limit, rate: *rate };
-            replay(cx, &selection.selection(cx)?, &options).await
+        Action::Replay { selection, dry_run, limit, rate, produce, again, replayed_since } => {
+            let replayed_since =
+                replayed_since.as_ref().map(|it| time_of(cx, it, cx.env.clock.now())).transpose()?;
+            let options = ReplayOptions {
+                is_dry_run: *dry_run,
+                always_produces: *produce,
+                replayed_since,
+                limit: *limit,
+                rate: *rate,
+            };
+            replay(cx, &Selection { round: again.unwrap_or(0), ..selection.selection(cx)? }, &options).await
         }
     }
 }
@@ -252,8 +268,14 @@ fn print_report(out: &Output, report: &Report, selection: &Selection, options: &
         "stopped after {}. Fix the cause, and raise --max-replays",
         counted(selection.replays_max as usize, "replay")
     );
+    let earlier = match selection.round {
+        0 => "replayed earlier".to_owned(),
+        round => {
+            format!("replayed earlier with --again. The next round is --again={}", round.saturating_add(1))
+        }
+    };
     for (count, why) in [
-        (report.replayed_earlier, "replayed earlier"),
+        (report.replayed_earlier, earlier.as_str()),
         (report.duplicates, "the same record as another letter"),
         (report.stopped, limit.as_str()),
         (report.deferred, "left for a later replay"),

@@ -127,7 +127,9 @@ pub(super) fn needing_share_access(of: SharePartition<'_>) -> impl Fn(AdminError
 pub(super) async fn redeliver(client: &AdminClient, batch: &Batch) -> Result<Redelivery, AdminError> {
     let Route::Redeliver { group, token } = &batch.route else { unreachable!("the batch is produced") };
     let of = SharePartition { group, topic: &batch.topic, partition: batch.partition };
-    let offsets = Vec::from_iter(batch.letters.iter().map(|it| it.origin));
+    let mut offsets = Vec::from_iter(batch.letters.iter().map(|it| it.origin));
+    // A letter with a copy and a letter without one may stand for the same record.
+    offsets.dedup();
     redeliver::redeliver(client, of, *token, &offsets).await.map_err(needing_share_access(of))
 }
 
@@ -178,7 +180,7 @@ async fn reload(
     for (index, mut offsets) in wanted {
         offsets.sort_unstable();
         let convert = |record: &StoredRecord<'_>| {
-            let parcel = |letter| Parcel { letter, record: copy_in(record), is_in_log: false, replays: 0 };
+            let parcel = |letter| Parcel::new(letter, copy_in(record), 0);
             let parcel = Letter::parse(index, record).ok().map(parcel);
             let size = parcel.as_ref().map_or(0, Parcel::size);
             (parcel, size)

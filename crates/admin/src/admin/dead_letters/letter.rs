@@ -223,11 +223,20 @@ impl Letter {
         let (origin, origin_offset) = format.origin(record).ok_or(invalid)?;
         let group = format.text(record, format.group, GROUP_BYTES_MAX);
         let fingerprint = |parts: &[Option<&[u8]>]| Fingerprint::new(&origin, origin_offset, parts);
-        // Of two letters that a broker has written for one failure, only one may have a copy of the record.
+        // A restored or recreated topic has other records at the same offsets, so the copy is part of the identity.
         let (record_id, redelivery_id) = if kind == Kind::Share {
             let group =
                 group.as_ref().filter(|it| (1..GROUP_BYTES_MAX).contains(&it.len())).ok_or(invalid)?;
-            (fingerprint(&[]), Some(fingerprint(&[Some(group.as_bytes())])))
+            let mut parts = vec![record.key, record.value];
+            parts.extend(
+                record
+                    .headers
+                    .filter(|it| !is_share_header(it.0))
+                    .flat_map(|(name, value)| [Some(name), value]),
+            );
+            let record_id = fingerprint(&parts);
+            parts.push(Some(group.as_bytes()));
+            (record_id, Some(fingerprint(&parts)))
         } else {
             (fingerprint(&[record.key, record.value]), None)
         };
@@ -245,6 +254,11 @@ impl Letter {
             redelivery_id,
         })
     }
+}
+
+/// A broker replaces these headers of a record when it writes the letter of a share group.
+pub(super) fn is_share_header(name: &[u8]) -> bool {
+    FORMATS.iter().any(|it| it.kind == Kind::Share && it.has(name))
 }
 
 /// The record that a letter carries, without the headers that its last failure has added. A letter with neither key nor value has none.
@@ -363,13 +377,20 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_fingerprint_of_a_share_letter_is_stable_and_ignores_the_copy() {
-        let (with_copy, without) = (parse(Some(b"v"), &SHARE).0.unwrap(), share_letter(0));
+    fn the_fingerprint_of_a_share_letter_is_stable_and_depends_on_the_copy() {
+        let ids = |value: &[u8], header| {
+            let letter = parse(Some(value), &[&[header], &SHARE[..]].concat()).0.unwrap();
+            [letter.record_id, letter.redelivery_id.unwrap()]
+        };
+        let (job, count) =
+            (|id: &'static [u8]| ("job", id), |count: &'static [u8]| ("__dlq.errors.delivery.count", count));
         assert_eq!(
-            (with_copy.record_id, with_copy.redelivery_id),
-            (without.record_id, without.redelivery_id)
+            BTreeSet::from_iter([ids(b"a", job(b"1")), ids(b"b", job(b"1")), ids(b"a", job(b"2"))].concat())
+                .len(),
+            6
         );
-        assert_eq!(without.redelivery_id, Some(Fingerprint(0x330acbce9691435e, 0xf90e345538c701d7)));
+        assert_eq!(ids(b"a", count(b"1")), ids(b"a", count(b"2")));
+        assert_eq!(share_letter(0).redelivery_id, Some(Fingerprint(0xf8bac3b9eac80286, 0xc849f60b4d9f0160)));
         assert!(parse(None, &SHARE).1.is_none());
     }
 }

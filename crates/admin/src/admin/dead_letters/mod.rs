@@ -8,6 +8,7 @@ mod letter;
 mod origin;
 mod reader;
 mod replay;
+mod retention;
 mod state;
 mod summary;
 
@@ -34,6 +35,8 @@ pub struct Selection {
     pub topic: String,
     pub state_topic: String,
     pub replays_max: u32,
+    /// A replay of an earlier round does not count. An ordinary replay is round 0.
+    pub round: u32,
     /// A partition of the dead-letter topic.
     pub partition: Option<PartitionIndex>,
     /// Offsets of the dead-letter topic.
@@ -53,6 +56,7 @@ impl Selection {
             topic: topic.to_owned(),
             state_topic: default_state_topic(topic),
             replays_max: DEFAULT_REPLAYS_MAX,
+            round: 0,
             partition: None,
             offsets: 0..Offset::MAX,
             times: Ms::MIN..Ms::MAX,

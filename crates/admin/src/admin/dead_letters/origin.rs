@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
 
-use super::letter::{HEADERS_MAX, Letter, owned};
+use super::letter::{HEADERS_MAX, Letter, is_share_header, owned};
 use super::needing;
 use super::reader::{self, Lookup};
 use crate::admin::groups::{self, Group, GroupType};
@@ -25,11 +25,17 @@ pub(super) struct Parcel {
     pub(super) record: Option<NewRecord>,
     /// True if the origin is known to have the record.
     pub(super) is_in_log: bool,
+    /// True if the origin is known to have no record at that offset.
+    pub(super) is_missing: bool,
     /// How often the record has been replayed before.
     pub(super) replays: u32,
 }
 
 impl Parcel {
+    pub(super) fn new(letter: Letter, record: Option<NewRecord>, replays: u32) -> Parcel {
+        Parcel { letter, record, is_in_log: false, is_missing: false, replays }
+    }
+
     /// Kafka copies no headers into the letter of a share group, and a redelivery must not reach another record at the same offset.
     fn needs_origin(&self) -> bool {
         self.record.is_none() || self.letter.redelivery_id.is_some()
@@ -71,7 +77,8 @@ pub(super) async fn read_records(
         return Ok(parcels.len());
     }
     let convert = |record: &StoredRecord<'_>| {
-        let copy = (record.headers.len() <= HEADERS_MAX).then(|| owned(record, record.headers));
+        let copy = (record.headers.len() <= HEADERS_MAX)
+            .then(|| NewRecord { timestamp: Some(record.timestamp), ..owned(record, record.headers) });
         let size = copy.as_ref().map_or(0, NewRecord::size);
         (copy, size)
     };
@@ -79,16 +86,23 @@ pub(super) async fn read_records(
         reader::look_up(client, &parcels[0].letter.origin, &offsets, bytes_max, &convert).await?;
     let count = parcels.partition_point(|it| it.letter.origin_offset < end);
     for parcel in parcels[..count].iter_mut().filter(|it| it.needs_origin()) {
-        let Some(original) = found.get(&parcel.letter.origin_offset) else { continue };
-        // A copy that differs shows that the topic was recreated.
-        let differs = |(copy, original): (&NewRecord, &NewRecord)| {
-            (&copy.key, &copy.value) != (&original.key, &original.value)
+        let Some(original) = found.get(&parcel.letter.origin_offset) else {
+            parcel.is_missing = true;
+            continue;
         };
-        if !parcel.record.as_ref().zip(original.as_ref()).is_some_and(differs) {
+        if parcel.record.as_ref().is_none_or(|copy| original.as_ref().is_some_and(|it| is_copy_of(copy, it)))
+        {
             (parcel.record, parcel.is_in_log) = (original.clone(), true);
         }
     }
     Ok(count)
+}
+
+/// A copy that differs shows that the topic was restored or recreated. Kafka's copies have no headers.
+fn is_copy_of(copy: &NewRecord, original: &NewRecord) -> bool {
+    let [copied, own] =
+        [copy, original].map(|it| Vec::from_iter(it.headers.iter().filter(|it| !is_share_header(&it.0))));
+    (&copy.key, &copy.value) == (&original.key, &original.value) && (copied.is_empty() || copied == own)
 }
 
 /// The groups that have offsets in each topic, among those that the user may describe.

@@ -11,6 +11,7 @@ use super::delivery::{self, BATCH_BYTES, Produced};
 use super::letter::{Fingerprint, Letter, copy_in};
 use super::origin::{self, Parcel, Readers};
 use super::reader::{self, Queue, Reader};
+use super::retention::{CleanupPolicy, Retention};
 use super::state::{Batch, Destination, Entry, Route, State, StateWriter, Status};
 use super::{Budget, Selection, Unrecognized};
 use crate::admin::fetching::LATEST;
@@ -19,7 +20,7 @@ use crate::admin::leaders::missing_partition;
 use crate::admin::producer::new_identity;
 use crate::admin::redeliver::{self, OFFSETS_MAX, Redelivery, SharePartition};
 use crate::admin::requests::ListedTopic;
-use crate::admin::{AdminClient, AdminError};
+use crate::admin::{AdminClient, AdminError, groups};
 use crate::env::Env;
 use crate::security::acl::Operation;
 use crate::telemetry::text::counted;
@@ -42,8 +43,10 @@ const PRODUCER_MEMORY_MS: Ms = 3_600_000;
 #[derive(Default)]
 pub struct ReplayOptions {
     pub is_dry_run: bool,
-    /// Produces the records of share groups too.
+    /// Produces the records of share groups too, and produces to compacted topics.
     pub always_produces: bool,
+    /// Selects only the letters that were replayed at or after this time.
+    pub replayed_since: Option<Ms>,
     /// The most letters to replay.
     pub limit: Option<u64>,
     /// Letters per second.
@@ -122,6 +125,8 @@ pub async fn replay(
         identity: None,
         positions: BTreeMap::new(),
         origins: BTreeMap::new(),
+        policies: BTreeMap::new(),
+        checked_groups: BTreeSet::new(),
         taken: BTreeSet::new(),
         readers: None,
         warnings: BTreeSet::new(),
@@ -155,6 +160,9 @@ struct Replay<'a> {
     /// The next sequence of `identity` in each partition, and an offset that the log has reached.
     positions: BTreeMap<TopicPartition, (i32, Offset)>,
     origins: BTreeMap<String, Result<Rc<ListedTopic>, AdminError>>,
+    policies: BTreeMap<String, Option<CleanupPolicy>>,
+    /// The share groups whose members have been counted.
+    checked_groups: BTreeSet<String>,
     /// The letters that this replay has taken on.
     taken: BTreeSet<Fingerprint>,
     readers: Option<Readers>,
@@ -302,8 +310,7 @@ impl<'a> Replay<'a> {
                             let Some(replays) = self.take(&letter) else { return true };
                             let source =
                                 (letter.origin.clone(), letter.redelivery_id.and(letter.group.clone()));
-                            let parcel =
-                                Parcel { letter, record: copy_in(record), is_in_log: false, replays };
+                            let parcel = Parcel::new(letter, copy_in(record), replays);
                             (count, bytes) = (count + 1, bytes + parcel.size());
                             chunk.entry(source).or_default().push(parcel);
                         }
@@ -318,7 +325,9 @@ impl<'a> Replay<'a> {
 
     /// Returns the earlier replays of the letter's record if the letter is to be replayed, and otherwise counts the reason.
     fn take(&mut self, letter: &Letter) -> Option<u32> {
-        if !self.selection.matches(letter) {
+        if !self.selection.matches(letter)
+            || self.options.replayed_since.is_some_and(|time| !self.state.is_replayed_since(letter, time))
+        {
             return None;
         }
         let id = letter.redelivery_id.unwrap_or(letter.record_id);
@@ -351,6 +360,10 @@ impl<'a> Replay<'a> {
             Ok(topic) => topic,
             Err(error) => return self.fail(&parcels, error),
         };
+        let retention = match self.retention(&source.0).await {
+            Ok(retention) => retention,
+            Err(error) => return self.fail(&parcels, error),
+        };
         while !parcels.is_empty() {
             let wanted = parcels.len().min(per_batch.clamp(1, BATCH_LETTERS));
             let group = source.1.as_deref().filter(|_| self.can_redeliver);
@@ -364,7 +377,14 @@ impl<'a> Replay<'a> {
             let mut batch = Vec::from_iter(parcels.drain(..count));
             if let Some(group) = group {
                 let of = SharePartition { group, topic: &source.0.topic, partition: source.0.partition };
+                let expiring = self.take_expiring(of, &topic, &retention, &mut batch);
+                let redelivered = self.report.redelivered;
                 batch = self.redeliver(of, &topic, batch).await?;
+                batch.extend(expiring);
+                batch.sort_by_key(|it| it.letter.origin_offset);
+                if self.report.redelivered > redelivered {
+                    self.warn_of_empty_group(group).await;
+                }
             }
             let (batch, lost): (Vec<_>, Vec<_>) = batch.into_iter().partition(|it| it.record.is_some());
             let gone = || {
@@ -373,6 +393,7 @@ impl<'a> Replay<'a> {
                 )
             };
             self.fail(&lost, denial.unwrap_or_else(gone))?;
+            let batch = self.fail_overwrites(&retention, batch)?;
             self.produce(&topic, batch).await?;
             advance(count, self.report.replayed());
         }
@@ -384,6 +405,7 @@ impl<'a> Replay<'a> {
         if !self.origins.contains_key(name) {
             if self.origins.len() >= TOPICS_MAX {
                 self.origins.clear();
+                self.policies.clear();
             }
             let found =
                 origin::describe(self.client, name, [&self.selection.topic, &self.selection.state_topic])
@@ -396,6 +418,87 @@ impl<'a> Replay<'a> {
                 Err(missing_partition(name, partition.partition, count))
             }
             _ => Ok(topic),
+        }
+    }
+
+    async fn retention(&mut self, partition: &TopicPartition) -> Result<Retention, AdminError> {
+        let name = &*partition.topic;
+        if !self.policies.contains_key(name) {
+            let policy = CleanupPolicy::describe(self.client, name).await?;
+            if policy.is_none() {
+                self.warn(format!(
+                    "Cannot check the retention and compaction of topic {name} without the DescribeConfigs permission. A redelivered \
+                     record may expire before it is processed, and a produced one may replace a newer value of its key"
+                ));
+            }
+            self.policies.insert(name.to_owned(), policy);
+        }
+        Retention::of(self.client, partition, self.policies[name]).await
+    }
+
+    /// Removes the parcels that are produced because retention would soon delete their redelivered records.
+    fn take_expiring(
+        &mut self,
+        of: SharePartition<'_>,
+        topic: &ListedTopic,
+        retention: &Retention,
+        parcels: &mut Vec<Parcel>,
+    ) -> Vec<Parcel> {
+        let (now, name) = (self.client.now(), of.topic);
+        let is_expiring = |it: &Parcel| {
+            it.is_in_log
+                && retention.deletes_soon(
+                    it.letter.origin_offset,
+                    it.record.as_ref().and_then(|it| it.timestamp),
+                    now,
+                )
+        };
+        let may_write = reader::require(topic, name, Operation::Write).is_ok();
+        let can_produce = |it: &Parcel| may_write && it.record.is_some() && !retention.may_overwrite(it);
+        let expiring = Vec::from_iter(parcels.extract_if(.., |it| is_expiring(it) && can_produce(it)));
+        if !expiring.is_empty() {
+            self.warn(format!(
+                "Retention will soon delete some of the records in {name}, so these are produced again"
+            ));
+        }
+        if parcels.iter().any(is_expiring) {
+            self.warn(format!(
+                "Retention will soon delete some of the redelivered records in {name}. If group {} has not processed them by then, \
+                 replay their letters with --again",
+                of.group
+            ));
+        }
+        expiring
+    }
+
+    /// Returns the parcels that may be produced. In a compacted topic, an old record would become the current value of its key.
+    fn fail_overwrites(
+        &mut self,
+        retention: &Retention,
+        mut parcels: Vec<Parcel>,
+    ) -> Result<Vec<Parcel>, AdminError> {
+        let Some(first) = parcels.iter().find(|it| retention.may_overwrite(it)) else { return Ok(parcels) };
+        let risk = format!(
+            "Topic {} is compacted, so a produced record replaces any newer value of its key",
+            first.letter.origin.topic
+        );
+        if self.options.always_produces {
+            self.warn(risk);
+        } else {
+            let overwrites = Vec::from_iter(parcels.extract_if(.., |it| retention.may_overwrite(it)));
+            self.fail(&overwrites, AdminError::Other(format!("{risk}. Pass --produce to accept that")))?;
+        }
+        Ok(parcels)
+    }
+
+    async fn warn_of_empty_group(&mut self, group: &str) {
+        if self.checked_groups.len() < TOPICS_MAX
+            && self.checked_groups.insert(group.to_owned())
+            && groups::describe(self.client, group).await.is_ok_and(|it| it.members.is_empty())
+        {
+            self.warn(format!(
+                "Share group {group} has no members. A redelivered record expires with its original, and its letter then needs --again"
+            ));
         }
     }
 
@@ -446,7 +549,6 @@ impl<'a> Replay<'a> {
                 ready.sort_by_key(|it| it.letter.origin_offset);
             }
         }
-        others.sort_by_key(|it| it.letter.origin_offset);
         Ok(others)
     }
 

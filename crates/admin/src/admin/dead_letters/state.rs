@@ -27,7 +27,7 @@ use crate::types::{
 };
 use crate::wire::compress::Codec;
 
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 const INTENT: &str = "intent/";
 const DONE: &str = "done/";
 /// A batch is kept this long even if its letters are deleted, so that a record that returns slowly is still counted.
@@ -47,6 +47,7 @@ pub(super) struct Batch {
     intent_offset: Offset,
     /// Orders the batches, also in a copy of the state topic that has other offsets.
     number: u64,
+    round: u32,
     pub(super) time: Ms,
     queue: String,
     queue_id: String,
@@ -120,6 +121,7 @@ pub(super) struct State<'a> {
     queue: &'a Queue,
     partition: TopicPartition,
     replays_max: u32,
+    round: u32,
     now: Ms,
     /// The offset after the last record that was applied.
     position: Offset,
@@ -142,6 +144,7 @@ impl<'a> State<'a> {
             queue,
             partition: TopicPartition::new(selection.state_topic.as_str(), 0),
             replays_max: selection.replays_max,
+            round: selection.round,
             now,
             position: 0,
             last_number: 0,
@@ -265,15 +268,25 @@ impl<'a> State<'a> {
         }
     }
 
-    pub(super) fn status(&self, letter: &Letter) -> Status {
-        let ids = [Some(letter.record_id), letter.redelivery_id];
-        let [produced, redelivered] = ids.map(|id| self.marks.get(&id?));
+    /// The last batches that have produced and redelivered the record of `letter` on its behalf.
+    fn replays_of(&self, letter: &Letter) -> impl Iterator<Item = &Batch> {
+        let [produced, redelivered] =
+            [Some(letter.record_id), letter.redelivery_id].map(|id| Some(&*self.marks.get(&id?)?.batch));
         // A produced record has a new offset, so a later letter for the old one is a duplicate. A redelivered record keeps its offset.
-        if produced.is_some_and(|it| self.is_current(&it.batch) || self.precedes(letter, &it.batch))
-            || redelivered.is_some_and(|it| self.precedes(letter, &it.batch))
-        {
+        let produced = produced.filter(|it| self.is_current(it) || self.precedes(letter, it));
+        produced.into_iter().chain(redelivered.filter(|it| self.precedes(letter, it)))
+    }
+
+    pub(super) fn is_replayed_since(&self, letter: &Letter, time: Ms) -> bool {
+        self.replays_of(letter).any(|it| it.time >= time)
+    }
+
+    pub(super) fn status(&self, letter: &Letter) -> Status {
+        if self.replays_of(letter).any(|it| it.round >= self.round) {
             return Status::Replayed;
         }
+        let ids = [Some(letter.record_id), letter.redelivery_id];
+        let redelivered = letter.redelivery_id.and_then(|id| self.marks.get(&id));
         let has_letter = |it: &Batch| it.letters.iter().any(|entry| ids.contains(&Some(entry.id)));
         if self.intents.values().any(|it| it.partition == letter.origin.partition && has_letter(it)) {
             return Status::Unfinished;
@@ -317,6 +330,7 @@ impl<'a> State<'a> {
             id,
             intent_offset: self.position,
             number: self.last_number.saturating_add(1),
+            round: self.round,
             time,
             queue: self.queue.name.clone(),
             queue_id: self.queue.id.clone(),

@@ -2,6 +2,7 @@
 
 mod access_check;
 mod common_prefix;
+mod dead_letter_check;
 mod diverged;
 mod failback;
 mod failback_check;

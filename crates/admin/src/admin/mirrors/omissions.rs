@@ -76,7 +76,7 @@ impl MirrorView {
     }
 
     /// An empty list stands for unknown topics.
-    fn concerns(&self, topics: &[String]) -> bool {
+    pub(super) fn concerns(&self, topics: &[String]) -> bool {
         topics.is_empty() || topics.iter().any(|it| self.topic(it).is_some())
     }
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::access_check;
 use super::manage::{check_settings, reject_conflicts, undiscovered};
 use super::omissions::unverified_deletions;
 use super::promotion_check::{self, Verdict};
 use super::readiness::{blockers, is_writable, state_of};
 use super::waiting::{Waiter, summary};
 use super::{Finding, MirrorView, SwitchRequest, Switched, TopicView, change, describe_one};
+use super::{access_check, dead_letter_check};
 use crate::admin::{AdminClient, AdminError, KafkaError};
 use crate::schema::mirror::{AbortedTransaction, MirrorChange, MirrorCommandResult, TopicAction, TopicState};
 use crate::types::{CollectBTree, ErrorCode, Ms, Offset};
@@ -177,10 +177,12 @@ pub async fn promote(
             || verdict.obstacles.iter().any(|it| !it.kind.may_pass())
             || access_check::is_permanent(&view, &verdict.obstacles, promotion_check::WAIT);
         if is_final || !waiter.pause(&reasons).await {
+            warnings.extend(Box::pin(dead_letter_check::missing_topics(client, &view)).await);
             return Ok(Switched { topics: not_promoted(&view, &reasons, verdict.obstacles)?, warnings });
         }
         view = waiter.view().await?;
     }
+    warnings.extend(Box::pin(dead_letter_check::missing_topics(client, &view)).await);
     Ok(Switched { topics: view.topics.iter().map(|it| SwitchedTopic::new(it, it)).collect(), warnings })
 }
 
@@ -305,6 +307,8 @@ pub async fn failover(
     let after = waiter.until(&|view| view.topics.iter().filter(is_pending).map(state_of).collect()).await?;
     let mut warnings = before.left_behind();
     warnings.extend(Box::pin(unverified_deletions(client, &before)).await);
+    warnings.extend(Box::pin(dead_letter_check::missing_topics(client, &before)).await);
+    warnings.extend(dead_letter_check::recent_replays(&before));
     let topics = after.topics.iter().map(|it| {
         let mut topic = SwitchedTopic::new(it, before.topic(&it.name).unwrap_or(it));
         if let Some(why) = rejected.get(&it.name) {
