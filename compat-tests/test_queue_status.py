@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-from confluent_kafka import AcknowledgeType, KafkaException
+from confluent_kafka import AcknowledgeType, KafkaException, Producer
 from rig.broker import Broker
 from rig.cluster import Cluster
 from rig.diagnosis import until_diagnosed, until_shown
@@ -27,7 +27,8 @@ AS_ALICE = [word for key, value in ALICE.items() for word in ("-X", f"{key}={val
 
 @pytest.fixture(scope="module")
 def node(request):
-    broker = Broker("queue-status", {**PROMPT_SHARE_GROUPS, "transaction.state.log.num.partitions": 1})
+    broker = Broker("queue-status", {**PROMPT_SHARE_GROUPS, "transaction.state.log.num.partitions": 1,
+                                    "group.share.max.release.backoff.ms": 600_000})
     enable_http(broker)
     broker.start()
     yield broker
@@ -61,6 +62,16 @@ def until_explained(cli, group, **patterns):
     found = until_found(cli, ("group", group), next(iter(patterns)))
     causes = {code: text for code, text in found.items() if not text.startswith("info")}
     assert causes.keys() == patterns.keys() and all(re.search(it, causes[code], re.DOTALL) for code, it in patterns.items()), found
+
+
+def count_batches(node, topic):
+    """The batches in the first segment of partition 0."""
+    [segment] = node.dir.glob(f"**/{topic}-0/{0:020}.log")
+    log, at, count = segment.read_bytes(), 0, 0
+    while length := int.from_bytes(log[at + 8:at + 12], "big"):
+        at, count = at + 12 + length, count + 1
+    assert count > 0
+    return count
 
 
 def page(node, path):
@@ -211,14 +222,104 @@ def test_explain_does_not_blame_a_member_that_works_behind_a_record_that_backs_o
     add_jobs(node, name, 1)
     with Worker(node.bootstrap, name, name) as worker, ThreadPoolExecutor() as pool:
         worker.drain(1, AcknowledgeType.RELEASE)
-        add_jobs(node, name, 1)
+        add_jobs(node, name, 1, hours=0)
         held, explaining = worker.take(), pool.submit(cli.findings, "group", name)
         # Each job is replaced before it is settled, so neither the lag nor the start offset shows progress.
         while not explaining.done():
-            add_jobs(node, name, 2)
+            add_jobs(node, name, 2, hours=0)
             worker.settle(held)
             held = worker.take()
-    assert "LAGGING" in explaining.result() and "RECORDS_HELD" not in explaining.result()
+        found = explaining.result()
+        assert "is one of them, and is 1 h" in found["RECORDS_BACKING_OFF"]
+        assert not {"NO_PROBLEM_FOUND", "LAGGING", "RECORDS_HELD"} & found.keys(), found
+        add_jobs(node, name, 1)
+        until_explained(cli, name, RECORDS_BACKING_OFF="1 record backing off", RECORDS_HELD="worker.*holds")
+
+
+def test_explain_reports_a_topic_that_the_members_have_left(node, cli, name):
+    make_queue(node, name)
+    abandon(node, name)
+    add_jobs(node, name, 2)
+    with Worker(node.bootstrap, name, create(node, f"{name}-new")) as worker:
+        found = until_found(cli, ("group", name), "TOPIC_NOT_SUBSCRIBED", worker.poll)["TOPIC_NOT_SUBSCRIBED"]
+    assert f"{name}-0 has 2 records unsettled. The oldest is 1 h" in found
+    until_found(cli, ("group", name), "NO_MEMBERS")
+    cli.follow(found, "--yes")
+    until_queue(node, name, unsettled=0)
+
+
+def test_an_abort_marker_is_not_a_job_in_flight(node, cli, name):
+    make_queue(node, name, {"share.isolation.level": "read_committed"})
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker:
+        worker.drain(1)
+        open_transaction(node, name, [name]).abort_transaction(60)
+        until("the marker is delivered", lambda: not worker.poll() and queue_of(node.bootstrap, name)["waiting"] == 0)
+        until_queue(node, name, unsettled=0, in_flight=0, oldest_unsettled_age_ms=0)
+        assert "NO_PROBLEM_FOUND" in cli.findings("group", name)
+
+
+def test_the_lag_is_the_unsettled_records_before_any_is_settled(node, cli, name):
+    make_queue(node, name, partitions=2)
+    abandon(node, name)
+    cli.run("topics", "alter", name, "--partitions", 3)
+    add_jobs(node, name, 2, partition=1)
+    add_jobs(node, name, 3, partition=2)
+    until_queue(node, name, unsettled=5)
+    [group] = json.loads(cli.run("groups", "describe", name, "--json").stdout)["groups"]
+    assert (group["lag"], [it["lag"] for it in group["offsets"]]) == (5, [0, 2, 3])
+    text = cli.run("groups", "describe", name).stdout
+    assert "not kept" in text and "unknown" not in text and "leaves out" not in text, text
+
+
+def test_running_workers_start_once_the_state_topic_can_be_created(new_broker, name):
+    factor = "share.coordinator.state.topic.replication.factor"
+    broker = new_broker("queue-state-topic", {**PROMPT_SHARE_GROUPS, factor: 3, "group.share.initialize.retry.interval.ms": 500})
+    cli = Explain("-b", broker.bootstrap)
+    make_queue(broker, name)
+    add_jobs(broker, name, 1)
+    with Worker(broker.bootstrap, name, name) as worker:
+        found = until_found(cli, ("group", name), "SHARE_STATE_TOPIC_UNWRITABLE", worker.poll)
+        assert re.search(f"__share_group_state does not exist.*{factor}", found["SHARE_STATE_TOPIC_UNWRITABLE"], re.DOTALL)
+        assert "Resolve SHARE_STATE_TOPIC_UNWRITABLE first" in found["PARTITIONS_UNASSIGNED"]
+        broker.stop()
+        broker.properties[factor] = 1
+        broker.write_config()
+        broker.start()
+        worker.drain(1)
+
+
+def test_the_limit_of_the_back_off_is_a_minute_and_dynamic(new_broker, name):
+    broker = new_broker("queue-backoff-limit")
+    cli, longer = Explain("-b", broker.bootstrap), ("configs", "set", "--group", name, "share.release.backoff.ms=60001")
+    assert "group.share.max.release.backoff.ms" in cli.run(*longer, status=None).stderr
+    cli.run("configs", "set", "--broker-defaults", "group.share.max.release.backoff.ms=60001")
+    until("the longer back-off is accepted", lambda: cli.run(*longer, status=None).returncode == 0)
+
+
+@pytest.mark.parametrize("compression", ["none", "lz4"])
+def test_dead_letters_of_many_small_batches_share_a_write(node, cli, name, compression):
+    letters = create(node, f"dlq.{name}", config={**ACCEPTS_LETTERS, "cleanup.policy": "compact"})
+    make_queue(node, name, {"errors.deadletterqueue.topic.name": letters, "errors.deadletterqueue.copy.record.enable": "true"})
+    jobs = [f"{n} {'x' * 1000}" for n in range(200)]
+    producer = Producer({"bootstrap.servers": node.bootstrap, "batch.num.messages": 1, "compression.type": compression})
+    for job in jobs:
+        producer.produce(name, job)
+    assert producer.flush(60) == 0
+    rejected, settled = [*range(50), *range(50, 200, 37)], 0
+    with Worker(node.bootstrap, name, name) as worker:
+        while settled < len(jobs):
+            for record in worker.take():
+                worker.consumer.acknowledge(record, AcknowledgeType.REJECT if record.offset() in rejected else AcknowledgeType.ACCEPT)
+                settled += 1
+            worker.consumer.commit_sync()
+    found = until_found(cli, ("group", name), "DEAD_LETTERS_UNWRITABLE")["DEAD_LETTERS_UNWRITABLE"]
+    assert f"{letters}: INVALID_RECORD (The topic is compacted and the record has no key)" in found
+
+    cli.run("configs", "set", "-t", letters, "cleanup.policy=delete")
+    until_queue(node, name, unsettled=0, dead=len(rejected))
+    assert sorted(cli.run("consume", letters, "--until-end").stdout.splitlines()) == sorted(jobs[n] for n in rejected)
+    assert count_batches(node, letters) <= 10
 
 
 def test_explain_reports_a_new_group_that_started_at_the_end(node, cli, name):

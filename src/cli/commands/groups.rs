@@ -260,6 +260,7 @@ async fn describe(cx: &Context<'_>, client: &AdminClient, ids: &[String]) -> Res
             );
             if let Some(caveat) =
                 groups::lag_caveat(item["uncommitted_partitions"].as_u64().unwrap_or(0) as usize)
+                && item["queue"]["unsettled"].is_null()
             {
                 out.line("");
                 out.line(&caveat);
@@ -311,12 +312,14 @@ async fn group_item(
         activity = group_control::activity(client, id).await?;
         without_activity.extend(activity.is_none().then_some(group.coordinator));
     }
-    let positions = group_offsets::positions(client, &group).await?;
+    let mut positions = group_offsets::positions(client, &group).await?;
     let uncommitted_partitions = group_offsets::count_uncommitted(client, &positions).await.ok();
     let mut queue = None;
     if group.group_type == GroupType::Share {
         let asks_coordinator = !without_activity.contains(&group.coordinator);
-        queue = Some(Box::pin(queue::load(client, id, &positions, asks_coordinator)).await?);
+        let loaded = Box::pin(queue::load(client, id, &positions, asks_coordinator)).await?;
+        queue::correct_lags(&loaded, &mut positions);
+        queue = Some(loaded);
     }
     let members = group.members.iter().map(|it| json::GroupMember {
         member_id: &it.id,

@@ -4,7 +4,7 @@
 //! cluster's prefix. The letters of one partition go to one partition of the queue.
 
 use std::collections::BTreeMap;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::coordinator::share::ShareKey;
 use crate::env::{Clock, Tasks};
 use crate::metadata::{ConfigResource, MetadataImage, Topic};
 use crate::replica::{
-    Acks, Append, Isolation, Partition, ProduceWaitSlot, Read, ReplicaManager, Verification,
+    Acks, Append, AppendError, Isolation, Partition, ProduceWaitSlot, Read, ReplicaManager, Verification,
 };
 use crate::storage::WaitsFor;
 use crate::storage::validate::AppendOrigin;
@@ -39,8 +39,11 @@ use crate::wire::records::put_record_head;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Letters that one batch holds at most.
 const LETTERS_PER_BATCH: usize = 1000;
-/// Bytes read at once where records are copied.
-const COPY_BYTES: u32 = 1 << 20;
+/// The smallest and the largest read for records to copy. Reads grow while the records are close together.
+const READ_BYTES_MIN: u32 = 16 << 10;
+const READ_BYTES_MAX: u32 = 1 << 20;
+/// Copying from an uncompressed batch up to this size costs less than a switch to the blocking pool.
+const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Produce with ids of topics.
 const PRODUCE_VERSION: i16 = 13;
 /// Where requests that wait for replicas go.
@@ -75,8 +78,22 @@ pub enum DeadLetterError {
     #[error("{0}")]
     Config(String),
     /// The queue does not take them.
-    #[error("cannot write to the dead-letter queue: {0}")]
-    Write(ErrorCode),
+    #[error("cannot write to the dead-letter queue {topic}: {cause}")]
+    Write {
+        /// The dead-letter topic.
+        topic: String,
+        /// The error code, and the broker's reason if it gives one.
+        cause: String,
+    },
+}
+
+impl DeadLetterError {
+    fn write(topic: &str, error: AppendError) -> DeadLetterError {
+        // The message of a batch only says that some of its records are invalid.
+        let reason = error.records.into_iter().find_map(|(_, reason)| reason).or(error.message);
+        let reason = reason.map_or_else(String::new, |it| format!(" ({it})"));
+        DeadLetterError::Write { topic: topic.to_owned(), cause: format!("{}{reason}", error.code) }
+    }
 }
 
 impl DeadLetters {
@@ -111,16 +128,16 @@ impl DeadLetters {
         let source = letter::From { topic: partition.topic(), partition: key.partition, group: &key.group };
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
         let first = letters[0].first;
-        let last = letters.iter().flat_map(|it| it.first..=it.last).take(LETTERS_PER_BATCH).last().unwrap_or(first);
+        let offsets = Vec::from_iter(letters.iter().flat_map(|it| it.first..=it.last).take(LETTERS_PER_BATCH));
         let (copied, last) = match settings.dead_letters_copy_records {
-            true => self.copy(partition, first, last, bytes_max).await?,
-            false => (BTreeMap::new(), last),
+            true => copy(partition, &offsets, bytes_max).await?,
+            false => (BTreeMap::new(), offsets.last().copied().unwrap_or(first)),
         };
         let copy = |offset| copied.get(&offset).cloned();
         let now = self.clock.now();
         let (batch, done) = letter::batch(&source, letters, (first, last), copy, bytes_max, now);
         let written = self.append(&queue_topic, key.partition, &Bytes::from(batch)).await;
-        written.map(|()| done).map_err(DeadLetterError::Write)
+        written.map(|()| done).map_err(|error| DeadLetterError::write(queue, error))
     }
 
     fn config_of(&self, topic: &str) -> TopicConfig {
@@ -180,61 +197,8 @@ impl DeadLetters {
         }
     }
 
-    /// The records from `from` on that one batch of the log holds, up to `last`, as they lie there, and the offset up to which that is
-    /// all there is.
-    async fn copy(
-        &self,
-        partition: &Arc<Partition>,
-        from: Offset,
-        last: Offset,
-        bytes_max: usize,
-    ) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
-        let remote =
-            Box::pin(partition.read_remote_batches(from, COPY_BYTES as usize)).await.unwrap_or_default();
-        let read = partition.run_read(move |source| {
-            if !remote.is_empty() {
-                return remote.to_vec();
-            }
-            let read = source.read(&Read {
-                offset: from,
-                bytes_max: COPY_BYTES,
-                whole_batch: true,
-                isolation: Isolation::ReadUncommitted,
-                current_leader_epoch: -1,
-                last_fetched_epoch: -1,
-                waiter: None,
-                follower: None,
-                from_any_replica: true,
-                news: None,
-                reader: None,
-                waits_for: WaitsFor::Index,
-                rack: None,
-            });
-            read.records.and_then(|slice| slice.read().ok()).unwrap_or_default()
-        });
-        let bytes = read.await.unwrap_or_default();
-        let found = batches(&bytes).map_while(Result::ok).find(|batch| batch.header().last_offset() >= from);
-        let Some(batch) = found else {
-            // A failed read does not show that the record is gone, so the letter waits for it.
-            return match partition.try_log_offsets() {
-                Ok((start, _)) if from < start => Ok((BTreeMap::new(), last.min(start - 1))),
-                Ok((_, end)) if from >= end => Ok((BTreeMap::new(), last)),
-                _ => Err(DeadLetterError::Config(format!(
-                    "cannot read offset {from} of {} to copy it",
-                    partition.topic()
-                ))),
-            };
-        };
-        let last = last.min(batch.header().last_offset());
-        // A record may be larger than its letter, which leaves out some of its headers.
-        let bytes_max = bytes_max.saturating_mul(2);
-        let job = move |batch: &[u8], limit| copy_records(batch, from..=last, bytes_max, limit);
-        let copied = partition.decompression().run(batch.bytes().to_vec(), bytes_max, job).await;
-        Ok(copied.unwrap_or((BTreeMap::new(), last)))
-    }
-
     /// Appends to the partition of the queue that goes with a partition of the source.
-    async fn append(&self, topic: &Topic, source: i32, batch: &Bytes) -> Result<(), ErrorCode> {
+    async fn append(&self, topic: &Topic, source: i32, batch: &Bytes) -> Result<(), AppendError> {
         let image = self.image.load_full();
         let now = image.topics().get_by_id(topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let count = i32::try_from(now.iter().count()).unwrap_or(i32::MAX).max(1);
@@ -253,10 +217,10 @@ impl DeadLetters {
             let mut wait = ProduceWaitSlot::default();
             let writable = timeout(PATIENCE, partition.until_writable(Acks::All)).await;
             writable.map_err(|_| ErrorCode::RequestTimedOut)??;
-            partition.append(batch, &append, &mut wait).map_err(|refused| refused.code)?;
+            partition.append(batch, &append, &mut wait)?;
             let Some(wait) = wait.into_wait() else { return Ok(()) };
             timeout(PATIENCE, wait.done()).await.map_err(|_| ErrorCode::RequestTimedOut)?;
-            return wait.failures().first().map_or(Ok(()), |&(_, error)| Err(error));
+            return wait.failures().first().map_or(Ok(()), |&(_, error)| Err(error.into()));
         }
         let endpoint = image.brokers().get(leader).and_then(|broker| broker.endpoint(&self.listener));
         let endpoint = endpoint.ok_or(ErrorCode::LeaderNotAvailable)?;
@@ -271,41 +235,136 @@ impl DeadLetters {
         let answer = self.pool.call_node(leader, &peer, PRODUCE_VERSION, &request, deadline).await;
         let answer = answer.map_err(|_| ErrorCode::NetworkException)?;
         let answer = answer.responses.first().and_then(|topic| topic.partition_responses.first());
-        match answer.map(|answer| ErrorCode::from_answer(answer.error_code)) {
-            Some(ErrorCode::None) => Ok(()),
-            Some(error) => Err(error),
-            None => Err(ErrorCode::UnknownServerError),
+        let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
+        let code = ErrorCode::from_answer(answer.error_code);
+        if code == ErrorCode::None {
+            return Ok(());
         }
+        let of_record = answer.record_errors.iter().find_map(|it| it.batch_index_error_message.as_deref());
+        let message = of_record.or(answer.error_message.as_deref()).map(str::to_owned);
+        Err(AppendError { message, ..code.into() })
     }
 }
 
 /// Why there is no queue. A controller that has died since it was asked has a successor, which the next try finds.
 fn not_made(name: &str, error: &ApiError) -> DeadLetterError {
     match error.code.is_retriable() {
-        true => DeadLetterError::Write(error.code),
+        true => DeadLetterError::write(name, error.code.into()),
         false => DeadLetterError::Config(format!("cannot create the dead-letter queue {name}: {error}")),
     }
 }
 
+/// Copies the records at `offsets`, which ascend, until they fill `bytes_max`. Returns them with the last offset that is covered: a
+/// record up to there that is not returned is gone, or too large.
+async fn copy(
+    partition: &Arc<Partition>,
+    mut offsets: &[Offset],
+    bytes_max: usize,
+) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
+    let (mut copied, mut bytes, mut covered) = (BTreeMap::new(), 0, None);
+    let mut read_bytes = READ_BYTES_MIN;
+    while let [from, ..] = *offsets {
+        let (read, pending) = (read_batches(partition, from, read_bytes).await, offsets.len());
+        let mut read_to = from;
+        for batch in batches(&read).map_while(Result::ok) {
+            read_to = batch.header().last_offset();
+            let (wanted, rest) = offsets.split_at(offsets.partition_point(|it| *it <= read_to));
+            let Some(&last_wanted) = wanted.last() else { continue };
+            // A record may be larger than its letter, which leaves out some of its headers.
+            let (records, last) = copy_from_batch(partition, batch, wanted, bytes_max.saturating_mul(2)).await?;
+            bytes += records.values().map(Bytes::len).sum::<usize>();
+            copied.extend(records);
+            if last < last_wanted || bytes >= bytes_max || rest.is_empty() {
+                return Ok((copied, last));
+            }
+            (offsets, covered) = (rest, Some(last));
+        }
+        if offsets.len() == pending {
+            break;
+        }
+        let is_near = offsets[0] - read_to <= read_to - from + 1;
+        read_bytes = if is_near { (read_bytes * 2).min(READ_BYTES_MAX) } else { READ_BYTES_MIN };
+    }
+    if let Some(last) = covered {
+        return Ok((copied, last));
+    }
+    // A failed read does not show that the record is gone, so the letter waits for it.
+    let (from, last) = (offsets[0], offsets[offsets.len() - 1]);
+    match partition.try_log_offsets() {
+        Ok((start, _)) if from < start => Ok((copied, last.min(start - 1))),
+        Ok((_, end)) if from >= end => Ok((copied, last)),
+        _ => Err(unreadable(partition, from)),
+    }
+}
+
+fn unreadable(partition: &Partition, offset: Offset) -> DeadLetterError {
+    DeadLetterError::Config(format!("cannot read offset {offset} of {} to copy it", partition.topic()))
+}
+
+/// Returns at least the whole batch that contains `from`, or nothing if the read fails.
+async fn read_batches(partition: &Arc<Partition>, from: Offset, bytes_max: u32) -> Vec<u8> {
+    let remote = Box::pin(partition.read_remote_batches(from, READ_BYTES_MAX as usize)).await.unwrap_or_default();
+    if !remote.is_empty() {
+        return remote.to_vec();
+    }
+    let read = partition.run_read(move |source| {
+        let read = source.read(&Read {
+            offset: from,
+            bytes_max,
+            whole_batch: true,
+            isolation: Isolation::ReadUncommitted,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+            waiter: None,
+            follower: None,
+            from_any_replica: true,
+            news: None,
+            reader: None,
+            waits_for: WaitsFor::Index,
+            rack: None,
+        });
+        read.records.and_then(|slice| slice.read().ok()).unwrap_or_default()
+    });
+    read.await.unwrap_or_default()
+}
+
+/// Runs [`copy_records`] within the broker's budget for decompression.
+async fn copy_from_batch(
+    partition: &Arc<Partition>,
+    batch: Batch<'_>,
+    wanted: &[Offset],
+    bytes_max: usize,
+) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
+    let is_plain = matches!(Codec::from_number(batch.header().compression()), Some(Codec::None));
+    let copied = if is_plain && batch.bytes().len() <= INLINE_BYTES_MAX {
+        copy_records(batch.bytes(), wanted, bytes_max, usize::MAX)
+    } else {
+        let wanted = wanted.to_vec();
+        let job = move |batch: &[u8], limit| copy_records(batch, &wanted, bytes_max, limit);
+        partition.decompression().run(batch.bytes().to_vec(), bytes_max, job).await
+    };
+    copied.ok_or_else(|| unreadable(partition, wanted[0]))
+}
 
 /// Copies the `wanted` records of a batch, up to `bytes_max` in all, and skips any single record that is larger. Returns them with the
-/// last offset that is covered, or `None` if more than `limit` bytes have to be decompressed.
+/// last offset that is covered, or `None` if more than `limit` bytes have to be decompressed. `wanted` ascends, and is not empty.
 fn copy_records(
     batch: &[u8],
-    wanted: RangeInclusive<Offset>,
+    wanted: &[Offset],
     bytes_max: usize,
     limit: usize,
 ) -> Option<(BTreeMap<Offset, Bytes>, Offset)> {
+    let last_wanted = wanted[wanted.len() - 1];
     let (mut copied, mut bytes) = (BTreeMap::new(), 0);
     let readable =
         Batch::first_of(batch).ok().and_then(|b| Some((b, Codec::from_number(b.header().compression())?)));
-    let Some((batch, codec)) = readable else { return Some((copied, *wanted.end())) };
+    let Some((batch, codec)) = readable else { return Some((copied, last_wanted)) };
     let mut scratch = Scratch::new();
     let stopped =
         scratch.inflate(codec, batch.payload(), limit).map_err(StreamError::from).and_then(|inflate| {
             for_each_record(inflate, batch.header().records_count(), |record| {
                 let offset = batch.header().base_offset().wrapping_add(i64::from(record.offset_delta));
-                if wanted.contains(&offset) && record.fields_bytes() <= bytes_max {
+                if wanted.binary_search(&offset).is_ok() && record.fields_bytes() <= bytes_max {
                     bytes += record.fields_bytes();
                     if bytes > bytes_max {
                         return Ok(ControlFlow::Break(offset - 1));
@@ -323,19 +382,19 @@ fn copy_records(
                     })?;
                     copied.insert(offset, Bytes::from(out));
                 }
-                Ok(if offset >= *wanted.end() {
-                    ControlFlow::Break(*wanted.end())
+                Ok(if offset >= last_wanted {
+                    ControlFlow::Break(last_wanted)
                 } else {
                     ControlFlow::Continue(())
                 })
             })
         });
     match stopped {
-        Ok(last) => Some((copied, last.unwrap_or(*wanted.end()))),
+        Ok(last) => Some((copied, last.unwrap_or(last_wanted))),
         Err(StreamError::Compress(CompressError::TooLarge { .. })) => None,
         Err(e) => {
-            tracing::warn!("Writing dead letters without their records from offset {}: {e}", wanted.start());
-            Some((copied, *wanted.end()))
+            tracing::warn!("Writing dead letters without their records from offset {}: {e}", wanted[0]);
+            Some((copied, last_wanted))
         }
     }
 }
@@ -353,10 +412,12 @@ mod tests {
             builder.append(0, None, Some(&[value; 400]));
         }
         let batch = builder.finish();
-        assert_eq!(copy_records(&batch, 10..=13, 1000, 8 << 20), None);
-        let (copied, last) = copy_records(&batch, 10..=13, 1000, usize::MAX).unwrap();
+        assert_eq!(copy_records(&batch, &[10, 11, 12, 13], 1000, 8 << 20), None);
+        let (copied, last) = copy_records(&batch, &[10, 11, 12, 13], 1000, usize::MAX).unwrap();
         assert_eq!((copied.keys().copied().collect::<Vec<_>>(), last), (vec![11, 12], 12));
         let (record, _) = crate::wire::records::Record::take(&copied[&12]).unwrap();
         assert_eq!(record.value, Some(&[b'b'; 400][..]));
+        let (copied, last) = copy_records(&batch, &[11, 13], 1000, usize::MAX).unwrap();
+        assert_eq!((copied.keys().copied().collect::<Vec<_>>(), last), (vec![11, 13], 13), "12 uses no budget");
     }
 }

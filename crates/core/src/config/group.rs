@@ -47,7 +47,7 @@ properties! {
     /// Whether a released or timed-out record waits before its next delivery. `exponential` doubles the wait with each delivery.
     "share.release.backoff.mode", String, Is("off"), OneOf(&["off", "fixed", "exponential"]), ClusterWide;
     /// Wait after the first delivery, and in the `fixed` mode after every delivery.
-    "share.release.backoff.ms", Int, Is("1000"), AtLeast(0), ClusterWide;
+    "share.release.backoff.ms", Int, Is("2000"), AtLeast(0), ClusterWide;
     /// Whether consumers may renew the lock of a record.
     "share.renew.acknowledge.enable", Boolean, Is("true"), Any, ClusterWide;
     /// Time without a heartbeat after which a member is removed.

@@ -82,6 +82,7 @@ const TABLE: &[(&str, &str, Shows)] = &[
     ("follower.fetch.last.tiered.offset.enable", "true", Shows::Tiering),
     ("group.consumer.assignment.interval.ms", "5", Shows::ConsumerGroups),
     ("group.share.assignment.interval.ms", "5", Shows::ShareGroups),
+    ("group.share.max.release.backoff.ms", "5", Shows::ShareGroups),
     ("group.streams.assignment.interval.ms", "5", Shows::ConsumerGroups),
     ("health.silenced.warnings", "RACKS_INCOMPLETE", Shows::Health),
     (

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::admin::group_offsets::Position;
 use crate::admin::items::Partition;
-use crate::admin::queues::{self, Queue};
+use crate::admin::queues::{self, DeadLetters, Queue};
 use crate::admin::text::duration;
 use crate::admin::{AdminClient, AdminError};
 use crate::cli::commands::json;
@@ -31,6 +31,15 @@ pub(super) async fn load(
     Ok(queue)
 }
 
+/// Replaces each lag with the unsettled records, if they are known. The public protocol has no lag until a group settles a record.
+pub(super) fn correct_lags(queue: &Queue, positions: &mut BTreeMap<Partition, Position<'_>>) {
+    for (partition, it) in &queue.partitions {
+        if it.figures.unsettled.is_some() {
+            positions.entry(partition.clone()).or_default().lag = it.figures.unsettled;
+        }
+    }
+}
+
 pub(super) fn field(queue: &Queue) -> json::Queue<'_> {
     json::Queue {
         total: queue.total(),
@@ -49,7 +58,10 @@ pub(super) fn print(out: &Output, queue: &Value) {
         return;
     }
     out.line("");
-    let dead = [count(&queue["dead"]), cell(&queue["dead_letter_topic"])];
+    let notes = elements(&queue["notes"]);
+    let is_discarding = DeadLetters::NoTopic.note().is_some_and(|note| notes.iter().any(|it| *it == note));
+    let dead = if is_discarding { "not kept".to_owned() } else { count(&queue["dead"]) };
+    let dead = [dead, cell(&queue["dead_letter_topic"])];
     out.table(
         &[&FIGURES[..], &["DEAD", "DEAD-LETTER-TOPIC"]].concat(),
         [[&figures(queue)[..], &dead].concat()],
@@ -59,7 +71,7 @@ pub(super) fn print(out: &Output, queue: &Value) {
         out.line("");
         out.table(&[&["TOPIC", "PARTITION"][..], &FIGURES].concat(), partitions.iter().map(row));
     }
-    for note in elements(&queue["notes"]) {
+    for note in notes {
         out.line("");
         out.line(&cell(note));
     }

@@ -73,6 +73,31 @@ impl InternalTopic {
         Ok(self.finding(&rejections))
     }
 
+    /// The finding that the topic does not exist, for a caller that knows that clients have asked for it. `setting` is its replication
+    /// factor.
+    pub(super) async fn check_exists(
+        &self,
+        client: &AdminClient,
+        setting: &str,
+    ) -> Result<Option<Finding>, AdminError> {
+        let names = [self.name.to_owned()];
+        let topic =
+            only(probe::within(client, QUICK, Box::pin(topics::describe(client, Some(&names)))).await?)?;
+        let is_missing = topic.error.is_some_and(|it| it.code == ErrorCode::UnknownTopicOrPartition);
+        Ok(is_missing.then(|| {
+            Finding::new(
+                self.code,
+                Severity::Problem,
+                format!("{} does not exist, so {}.", self.name, self.effect),
+                vec!["The brokers create it on first use, and have not succeeded yet.".to_owned()],
+                format!(
+                    "Check that the cluster has as many brokers as {setting}. `ottla explain cluster` reports why the creation fails. \
+                     The brokers keep trying, so the members need no restart."
+                ),
+            )
+        }))
+    }
+
     /// The name, the rejection and the evidence of each of `partitions` that rejects writes.
     async fn check_leader(
         &self,

@@ -124,6 +124,8 @@ async fn send(cx: &RequestContext, heartbeat: ShareHeartbeat) -> Result<ShareBea
 /// Has positions begun, and tells the group of those that are.
 async fn initialize(cx: &RequestContext, of: Of<Initialize>) {
     let group = Arc::clone(&of.group);
+    // The creation may have failed when the members joined, and they do not join again.
+    make_state_topic(cx).await;
     let mut begun = Vec::new();
     for (topic, index, outcome) in cx.broker.share.states().initialize(of).await {
         match outcome {

@@ -203,6 +203,7 @@ impl Led<'_> {
             awaiting_dead_letter: state.awaiting_dead_letter,
             is_at_lock_limit: state.is_at_lock_limit,
             is_at_backoff_limit: state.is_at_backoff_limit,
+            is_oldest_backing_off: state.is_oldest_backing_off,
             next_redelivery_in_ms: state.next_redelivery_in_ms.unwrap_or(-1),
             holders: holders.map(|(member_id, records)| RecordHolder { member_id, records }).collect(),
             dead_letter_failure_ms,

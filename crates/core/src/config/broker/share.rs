@@ -47,7 +47,7 @@ properties! {
     /// Maximum lock duration that a group may configure.
     "group.share.max.record.lock.duration.ms", Int, Is("60000"), Between(30_000, 3_600_000), ReadOnly;
     /// Maximum `share.release.backoff.ms` and `share.release.backoff.max.ms` that a group may configure.
-    "group.share.max.release.backoff.ms", Int, Is("3600000"), AtLeast(0), ReadOnly;
+    "group.share.max.release.backoff.ms", Int, Is("60000"), AtLeast(0), ClusterWide;
     /// Maximum session timeout that a group may configure.
     "group.share.max.session.timeout.ms", Int, Is("60000"), AtLeast(1), ReadOnly;
     /// Maximum share sessions of the broker.

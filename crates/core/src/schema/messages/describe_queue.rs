@@ -86,6 +86,7 @@ structure! {
         awaiting_dead_letter: i64, [0+];
         is_at_lock_limit: bool, [0+];
         is_at_backoff_limit: bool, [0+];
+        is_oldest_backing_off: bool, [0+];
         next_redelivery_in_ms: i64, [0+], default -1;
         holders: Vec<RecordHolder>, [0+];
         dead_letter_failure_ms: i64, [0+], default -1;

@@ -75,11 +75,15 @@ pub(super) async fn findings(
         return Ok(findings);
     }
     let is_self_assigned = facts.is_self_assigned();
-    let is_behind = |it: &PartitionOffsets| {
+    let is_behind = |partition: &Partition, it: &PartitionOffsets| {
+        // The public lag of a share group also counts a transaction marker that a member has not acknowledged.
+        let is_settled =
+            facts.share_status(partition).is_some_and(|it| it.has_started && it.unsettled() == 0);
         let is_consumed = it.owner.is_some() || (is_self_assigned && it.committed >= Some(it.start));
-        is_consumed && it.next() < it.end && it.share_lag != Some(0)
+        is_consumed && it.next() < it.end && it.share_lag != Some(0) && !is_settled
     };
-    let mut behind: Selection = offsets.partitions.iter().filter(|(_, it)| is_behind(it)).collect_btree();
+    let mut behind: Selection =
+        offsets.partitions.iter().filter(|(partition, it)| is_behind(partition, it)).collect_btree();
     findings.extend(queue::findings(facts, offsets, &mut behind));
     findings.extend(transactions::findings(client, facts, &mut behind).await?);
     findings.extend(rewinds(facts, &mut behind));
@@ -143,7 +147,8 @@ async fn with_old_backlog<'a>(
         else {
             return false;
         };
-        *recent < 0 || next < *recent
+        let next = facts.share_status(partition).map_or(next, |it| next.max(queue::backlog_start(it)));
+        if *recent < 0 { next < it.end } else { next < *recent }
     });
     Ok(old.map(|(partition, _)| *partition).collect_btree())
 }

@@ -1,14 +1,17 @@
 //! Findings about a share group, from the states of its records.
 
+use std::collections::BTreeSet;
+
 use super::partitions::GroupOffsets;
 use super::progress::Selection;
-use super::{Facts, finding};
+use super::{Facts, STALL_MS, finding};
 use crate::admin::explain::{Finding, Severity};
 use crate::admin::items::Partition;
 use crate::admin::queues::{self, SharePartitionStatus};
 use crate::admin::text::{duration, option};
 use crate::admin::{AdminClient, AdminError};
 use crate::telemetry::text::counted;
+use crate::types::{CollectBTree, Ms};
 use ottla_core::health::Code;
 
 fn records(count: i64) -> String {
@@ -51,7 +54,10 @@ pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets, behind: &mut Selec
             unwritable.push(dead_letter_text(partition, it));
         } else if is_backing_off(it) {
             behind.remove(partition);
-            backing_off.push(backoff_text(partition, it));
+            backing_off.push(backoff_text(partition, it, report.now_ms));
+        } else if is_old_from_backoff(it, report.now_ms) {
+            // The partition stays in `behind`: its other records may be held, or lag, as well.
+            backing_off.push(backoff_text(partition, it, report.now_ms));
         } else if position.is_new && it.has_started && it.unsettled() == 0 && it.start > it.log_start {
             skipped_topic.get_or_insert(partition.0.as_str());
             skipped.push(format!(
@@ -74,7 +80,7 @@ pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets, behind: &mut Selec
         finding(
             "RECORDS_BACKING_OFF",
             Severity::Warning,
-            "Records were released or timed out, and nothing is delivered until their back-off ends.",
+            "Records were released or timed out, and stay unsettled while they back off.",
             backing_off,
             "Check the members' logs for the error that fails these records. The group's share.release.backoff.mode, \
              share.release.backoff.ms and share.release.backoff.max.ms set the wait.",
@@ -97,7 +103,46 @@ pub(super) fn findings(facts: &Facts, offsets: &GroupOffsets, behind: &mut Selec
             "Resolve what the evidence names if you can, then ask again.",
         ),
     ];
-    findings.into_iter().filter(|it| !it.evidence.is_empty()).collect()
+    findings.into_iter().filter(|it| !it.evidence.is_empty()).chain(unsubscribed(facts)).collect()
+}
+
+/// A group keeps its state in a topic that its members have left, so those records keep ageing, and the alert fires.
+fn unsubscribed(facts: &Facts) -> Option<Finding> {
+    let (group, report) = (&facts.group, facts.queue.as_ref()?);
+    let assigned = group.members.iter().flat_map(|it| &it.assignment).map(|it| &it.0);
+    let consumed: BTreeSet<&String> = group.subscribed_topics.iter().chain(assigned).collect_btree();
+    if consumed.is_empty() {
+        return None;
+    }
+    let left = report.partitions.iter().filter(|((topic, _), _)| !consumed.contains(topic));
+    let left = Vec::from_iter(left.filter(|(_, it)| it.is_known() && it.unsettled() > 0));
+    let ((topic, _), _) = left.first()?;
+    let evidence = left.iter().map(|(partition, it)| {
+        let age = it.oldest_age_ms(report.now_ms).map(|ms| format!(" The oldest is {} old.", duration(ms)));
+        format!("{} has {} unsettled.{}", name(partition), records(it.unsettled()), age.unwrap_or_default())
+    });
+    Some(finding(
+        "TOPIC_NOT_SUBSCRIBED",
+        Severity::Problem,
+        "The group has unsettled records in a topic to which no member subscribes.",
+        evidence.collect(),
+        format!(
+            "Start a member that subscribes to it. If the group no longer needs these records, stop all members and run `ottla groups \
+             delete-offsets {} {}`.",
+            option("--topic", topic),
+            facts.argument()
+        ),
+    ))
+}
+
+/// A short back-off is part of normal operation, and is not reported while other records are delivered.
+fn is_old_from_backoff(it: &SharePartitionStatus, now_ms: Ms) -> bool {
+    it.is_oldest_backing_off && it.retained_backing_off() > 0 && it.oldest_age_ms(now_ms) >= Some(STALL_MS)
+}
+
+/// The offset from which records count as a backlog. More members do not help a record that backs off.
+pub(super) fn backlog_start(it: &SharePartitionStatus) -> i64 {
+    if it.is_oldest_backing_off { it.end } else { it.start }
 }
 
 fn is_backing_off(it: &SharePartitionStatus) -> bool {
@@ -117,13 +162,19 @@ fn dead_letter_text(partition: &Partition, it: &SharePartitionStatus) -> String 
     )
 }
 
-fn backoff_text(partition: &Partition, it: &SharePartitionStatus) -> String {
+fn backoff_text(partition: &Partition, it: &SharePartitionStatus, now_ms: Ms) -> String {
     let mut text = format!("{} has {} backing off.", name(partition), records(it.retained_backing_off()));
     if it.next_redelivery_in_ms >= 0 {
         text += &format!(" The next is due in {}.", duration(it.next_redelivery_in_ms));
     }
+    if let Some(ms) = it.oldest_age_ms(now_ms).filter(|_| it.is_oldest_backing_off) {
+        text += &format!(" The oldest unsettled record is one of them, and is {} old.", duration(ms));
+    }
     if it.is_at_backoff_limit {
-        text += &format!(" That is the limit, and holds back {}.", records(it.deliverable()));
+        text += &format!(
+            " The partition is at the limit of records that back off, which holds back {}.",
+            records(it.deliverable())
+        );
     }
     text
 }
@@ -173,8 +224,11 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         }
         for holder in &it.holders {
             let member = facts.group.members.iter().find(|it| *it.id == *holder.member_id);
-            let member = member.map_or_else(|| holder.member_id.to_string(), |it| it.identity().to_string());
-            held.push(format!("Member {member} holds {} of {}.", records(holder.records), name(partition)));
+            let holder_name = member.map_or_else(
+                || format!("Client {}, which is not a member,", holder.member_id.escape_debug()),
+                |it| format!("Member {}", it.identity()),
+            );
+            held.push(format!("{holder_name} holds {} of {}.", records(holder.records), name(partition)));
         }
     }
     let findings = [
@@ -188,10 +242,11 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         finding(
             "RECORDS_HELD",
             Severity::Warning,
-            "Members hold records, and settled none of them while the group was watched.",
+            "Clients hold records, and settled none of them while the group was watched.",
             held,
-            "Unless a job takes that long, take a thread dump of the client, or restart it. Its records are delivered again when it \
-             disconnects, or after share.record.lock.duration.ms unless it renews them.",
+            "If a client holds more records than it can process within share.record.lock.duration.ms, raise that, or have the producers \
+             send smaller batches. Otherwise, unless a job takes that long, take a thread dump of the client, or restart it. Records are \
+             delivered again when their lock expires, or when the member that holds them disconnects.",
         ),
     ];
     findings.into_iter().filter(|it| !it.evidence.is_empty()).collect()

@@ -60,7 +60,14 @@ impl StateTopics {
             let keys = topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|it| format!("{}:{}:{}", group.id, topic.id, it.index))
             });
-            SHARE_STATE.check(client, Some(&Vec::from_iter(keys))).await
+            let keys = Vec::from_iter(keys);
+            let unwritable = SHARE_STATE.check(client, Some(&keys)).await?;
+            // A cluster that stores no share state assigns partitions without the topic.
+            let is_unassigned = group.members.iter().all(|it| it.assignment.is_empty());
+            if unwritable.is_some() || keys.is_empty() || !is_unassigned {
+                return Ok(unwritable);
+            }
+            SHARE_STATE.check_exists(client, "share.coordinator.state.topic.replication.factor").await
         };
         self.add(&SHARE_STATE, Box::pin(check).await);
     }
