@@ -182,6 +182,7 @@ def test_a_user_over_its_quota_gets_429_for_that_kind_of_request(cluster):
 
 def test_one_user_gets_half_of_the_waiting_requests(cluster):
     alice, bob, carol = (as_user(cluster, it, 1) for it in ("alice", "bob", "carol"))
+    create_topics(cluster, "shop-idle")
 
     def poll(user):
         return user.read("shop", offset="latest", timeout=1000)
@@ -190,7 +191,8 @@ def test_one_user_gets_half_of_the_waiting_requests(cluster):
         for user in (alice, bob):
             for _ in range(2):
                 streams.enter_context(user.stream("shop")).first_id()
-            assert [error_code(it) for it in (poll(user), user.get("/topics/shop/stream"), user.receive("shop/shop", timeout=9000))] == [503] * 3
+            waits = poll(user), user.get("/topics/shop/stream"), user.receive("shop-idle/shop-idle", timeout=9000)
+            assert [error_code(it) for it in waits] == [503] * 3
         assert error_code(poll(carol)) == 503
         carol.write("shop", "a request that does not wait is served")
     until("the closed streams free their places", lambda: poll(alice).status == 200, 5)
