@@ -144,8 +144,9 @@ def counts(report):
     return {key: value for key, value in report.items() if type(value) is int and value}
 
 
-def replay_with_warnings(site, arguments):
-    done = subprocess.run(site.command(f"dead-letters replay {arguments} --json"), capture_output=True, text=True, timeout=120, check=True)
+def replay_with_warnings(site, arguments, status=0):
+    done = subprocess.run(site.command(f"dead-letters replay {arguments} --json"), capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == status, done.stderr
     return counts(json.loads(done.stdout)), done.stderr
 
 
@@ -325,18 +326,21 @@ def test_a_share_letter_is_produced_on_request_or_if_its_origin_is_deleted(node,
 
 
 @redelivers
-def test_a_record_that_retention_deletes_soon_is_produced(node, name):
+def test_a_record_that_retention_deletes_soon_waits_for_a_member(node, name):
     queue, old = f"dlq.{name}", (2, b"key", b"bad and old", HEADERS)
     with failed_jobs(node, name, 2) as worker:
         # The default retention is 168 hours.
         write(node, name, [old], timestamp=int((time.time() - 160 * 3600) * 1000))
         worker.work(1)
         until_letters(node, queue, 2)
+        report, warnings = replay_with_warnings(node, f"{queue} --dry-run")
+        assert report == {"redelivered": 2} and "Retention may soon delete" in warnings and "no members" not in warnings
     until("the worker has left", lambda: not node.json(f"groups describe {name}")["groups"][0]["members"])
-    report, warnings = replay_with_warnings(node, queue)
-    assert report == {"redelivered": 1, "produced": 1}
-    assert "Retention will soon delete" in warnings and "has no members" in warnings
-    assert counted(read(node, name)) == counted([*orders(2), old, old])
+    report, warnings = replay_with_warnings(node, queue, status=1)
+    assert report == {"redelivered": 1, "deferred": 1}
+    assert "Start one and repeat the command, or pass --produce" in warnings and "has no members in this cluster" in warnings
+    assert counted(read(node, name)) == counted([*orders(2), old])
+    assert counts(node.json(f"dead-letters replay {queue} --produce")) == {"produced": 1, "replayed_earlier": 1}
 
 
 @redelivers
@@ -346,7 +350,7 @@ def test_again_recovers_a_redelivered_record_that_was_deleted(node, name):
         pass
     assert counts(node.json(f"dead-letters replay {queue}")) == {"redelivered": 1}
     answered(lambda: admin_at(node.bootstrap).delete_records([first])[first].result(60))
-    assert counts(node.json(f"dead-letters replay {queue} --again")) == {"produced": 1}
+    assert counts(node.json(f"dead-letters replay {queue} --again --max-replays 1")) == {"produced": 1}
     assert counted(read(node, name)) == counted(orders(2))
 
 

@@ -377,14 +377,7 @@ impl<'a> Replay<'a> {
             let mut batch = Vec::from_iter(parcels.drain(..count));
             if let Some(group) = group {
                 let of = SharePartition { group, topic: &source.0.topic, partition: source.0.partition };
-                let expiring = self.take_expiring(of, &topic, &retention, &mut batch);
-                let redelivered = self.report.redelivered;
-                batch = self.redeliver(of, &topic, batch).await?;
-                batch.extend(expiring);
-                batch.sort_by_key(|it| it.letter.origin_offset);
-                if self.report.redelivered > redelivered {
-                    self.warn_of_empty_group(group).await;
-                }
+                batch = self.redeliver(of, &topic, &retention, batch).await?;
             }
             let (batch, lost): (Vec<_>, Vec<_>) = batch.into_iter().partition(|it| it.record.is_some());
             let gone = || {
@@ -436,39 +429,43 @@ impl<'a> Replay<'a> {
         Retention::of(self.client, partition, self.policies[name]).await
     }
 
-    /// Removes the parcels that are produced because retention would soon delete their redelivered records.
-    fn take_expiring(
+    /// Defers the records that retention may delete before a group without members receives them. Their letters would count as replayed.
+    async fn defer_expiring(
         &mut self,
         of: SharePartition<'_>,
-        topic: &ListedTopic,
         retention: &Retention,
         parcels: &mut Vec<Parcel>,
-    ) -> Vec<Parcel> {
-        let (now, name) = (self.client.now(), of.topic);
+    ) {
+        let (now, SharePartition { group, topic, .. }) = (self.client.now(), of);
         let is_expiring = |it: &Parcel| {
-            it.is_in_log
-                && retention.deletes_soon(
-                    it.letter.origin_offset,
-                    it.record.as_ref().and_then(|it| it.timestamp),
-                    now,
-                )
+            retention.deletes_soon(
+                it.letter.origin_offset,
+                it.record.as_ref().and_then(|it| it.timestamp),
+                now,
+            )
         };
-        let may_write = reader::require(topic, name, Operation::Write).is_ok();
-        let can_produce = |it: &Parcel| may_write && it.record.is_some() && !retention.may_overwrite(it);
-        let expiring = Vec::from_iter(parcels.extract_if(.., |it| is_expiring(it) && can_produce(it)));
-        if !expiring.is_empty() {
+        let has_expiring = parcels.iter().any(is_expiring);
+        let is_first = self.checked_groups.len() < TOPICS_MAX && self.checked_groups.insert(group.to_owned());
+        let is_empty = (has_expiring || is_first)
+            && groups::describe(self.client, group).await.is_ok_and(|it| it.members.is_empty());
+        if has_expiring && is_empty {
+            self.report.deferred += parcels.extract_if(.., |it| is_expiring(it)).count() as u64;
             self.warn(format!(
-                "Retention will soon delete some of the records in {name}, so these are produced again"
+                "Retention may soon delete some of the records in {topic}, and share group {group} has no members. Start one and \
+                 repeat the command, or pass --produce"
+            ));
+        } else if has_expiring {
+            self.warn(format!(
+                "Retention may soon delete some of the redelivered records in {topic}. If share group {group} has not processed them \
+                 by then, replay their letters with --again"
             ));
         }
-        if parcels.iter().any(is_expiring) {
+        if is_empty && !parcels.is_empty() {
             self.warn(format!(
-                "Retention will soon delete some of the redelivered records in {name}. If group {} has not processed them by then, \
-                 replay their letters with --again",
-                of.group
+                "Share group {group} has no members in this cluster. If they run in a mirror, or start only after retention has \
+                 deleted the records, replay the letters for them with --again"
             ));
         }
-        expiring
     }
 
     /// Returns the parcels that may be produced. In a compacted topic, an old record would become the current value of its key.
@@ -491,22 +488,12 @@ impl<'a> Replay<'a> {
         Ok(parcels)
     }
 
-    async fn warn_of_empty_group(&mut self, group: &str) {
-        if self.checked_groups.len() < TOPICS_MAX
-            && self.checked_groups.insert(group.to_owned())
-            && groups::describe(self.client, group).await.is_ok_and(|it| it.members.is_empty())
-        {
-            self.warn(format!(
-                "Share group {group} has no members. A redelivered record expires with its original, and its letter then needs --again"
-            ));
-        }
-    }
-
     /// Returns the parcels that have to be produced instead.
     async fn redeliver(
         &mut self,
         of: SharePartition<'_>,
         topic: &ListedTopic,
+        retention: &Retention,
         parcels: Vec<Parcel>,
     ) -> Result<Vec<Parcel>, AdminError> {
         let (mut ready, mut others): (Vec<_>, Vec<_>) = parcels.into_iter().partition(|it| it.is_in_log);
@@ -519,7 +506,14 @@ impl<'a> Replay<'a> {
                 others.extend(ready.into_iter().chain(waiting));
                 break;
             }
+            if token.is_ok() {
+                self.defer_expiring(of, retention, &mut ready).await;
+            }
             let outcome = match token {
+                Ok(_) if ready.is_empty() => {
+                    self.report.deferred += waiting.len() as u64;
+                    break;
+                }
                 Ok(token) => self.redeliver_batch(of, topic, token, &ready).await?,
                 Err(error) => {
                     ready.append(&mut waiting);
@@ -549,6 +543,7 @@ impl<'a> Replay<'a> {
                 ready.sort_by_key(|it| it.letter.origin_offset);
             }
         }
+        others.sort_by_key(|it| it.letter.origin_offset);
         Ok(others)
     }
 

@@ -291,6 +291,11 @@ impl<'a> State<'a> {
         if self.intents.values().any(|it| it.partition == letter.origin.partition && has_letter(it)) {
             return Status::Unfinished;
         }
+        if self.replays_of(letter).next().is_some() {
+            // A letter that is replayed again has not come back, so the repetition does not count.
+            let replays = ids.iter().flatten().filter_map(|id| Some(self.marks.get(id)?.replays)).max();
+            return Status::Pending(replays.unwrap_or(0).saturating_sub(1));
+        }
         match redelivered.map(|it| it.replays).max(self.replays_at_origin(letter)).unwrap_or(0) {
             replays if replays >= self.replays_max => Status::Stopped,
             replays => Status::Pending(replays),
