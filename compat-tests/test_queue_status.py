@@ -28,7 +28,7 @@ AS_ALICE = [word for key, value in ALICE.items() for word in ("-X", f"{key}={val
 @pytest.fixture(scope="module")
 def node(request):
     broker = Broker("queue-status", {**PROMPT_SHARE_GROUPS, "transaction.state.log.num.partitions": 1,
-                                    "group.share.max.release.backoff.ms": 600_000})
+                                    "group.share.max.release.backoff.ms": 600_000, "group.share.min.record.lock.duration.ms": 1000})
     enable_http(broker)
     broker.start()
     yield broker
@@ -215,6 +215,28 @@ def test_explain_reports_that_all_records_back_off(node, cli, name):
         worker.drain(2, AcknowledgeType.RELEASE)
         until_explained(cli, name, RECORDS_BACKING_OFF="2 records backing off. The next is due in \\d+ min")
     until_queue(node, name, unsettled=2)
+
+
+def test_a_shorter_back_off_shortens_the_waits_that_have_begun(node, cli, name):
+    make_queue(node, name, LONG_BACKOFF)
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker:
+        worker.drain(1, AcknowledgeType.RELEASE)
+        until_queue(node, name, backing_off=1)
+        cli.run("configs", "set", "--group", name, "share.release.backoff.mode=off")
+        until("the wait ends", lambda: queue_of(node.bootstrap, name)["backing_off"] == 0, 20)
+        worker.drain(1)
+
+
+def test_explain_names_the_lock_of_a_worker_that_acknowledges_too_late(node, cli, name):
+    make_queue(node, name, {**LONG_BACKOFF, "share.record.lock.duration.ms": "1000"})
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker:
+        [job] = worker.take()
+        until_queue(node, name, backing_off=1)
+        worker.consumer.acknowledge(job, AcknowledgeType.ACCEPT)
+        assert any(worker.consumer.commit_sync().values())
+        assert "share.record.lock.duration.ms" in until_found(cli, ("group", name), "REQUESTS_REJECTED")["REQUESTS_REJECTED"]
 
 
 def test_explain_does_not_blame_a_member_that_works_behind_a_record_that_backs_off(node, cli, name):

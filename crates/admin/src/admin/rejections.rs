@@ -178,6 +178,10 @@ impl Rejection {
             "INVALID_RECORD" => {
                 "Fix the producer. If its schema is not registered, add it with `ottla schemas register`."
             }
+            "INVALID_RECORD_STATE" => {
+                "A worker acknowledged records after their lock expired or their leader changed, so they are delivered again. If that \
+                 recurs, raise the group's share.record.lock.duration.ms, or give the workers fewer records in one poll."
+            }
             SCHEMA_VIOLATION => {
                 "Fix these producers or register their schemas before you set schema.validation.mode=enforce."
             }

@@ -10,9 +10,10 @@ use super::client::StateClient;
 use super::dead_letters::DeadLetters;
 use super::partition::SharePartition;
 use super::session::{Ended, SessionKey, Sessions, TopicIdPartition};
-use super::settings::SettingsOf;
+use super::settings::{SettingsOf, release_backoff};
 use crate::coordinator::share::ShareKey;
 use crate::env::{Clock, Tasks};
+use crate::metadata::MetadataImage;
 use crate::replica::{FetchWaiter, ReplicaManager};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, PartitionIndex, TopicId};
 
@@ -195,12 +196,21 @@ impl SharePartitions {
         let image = self.dead_letters.image.load();
         self.first_loads.lock().retain(|(topic, _), _| image.topics().get_by_id(*topic).is_some());
         for share in self.loaded() {
-            share.adopt_backoff(&mut share.inner.lock());
             Arc::clone(share.partition()).when_role_is_current(move |leader_epoch| {
                 if leader_epoch.is_none_or(|epoch| !share.leads_on(epoch)) {
                     share.end(ErrorCode::NotLeaderOrFollower);
                 }
             });
+        }
+    }
+
+    /// Applies the groups' back-offs in `image`, which is not published yet.
+    #[doc(hidden)]
+    pub fn adopt_backoffs(&self, image: &MetadataImage) {
+        let layers = self.dead_letters.layers.load();
+        for share in self.loaded() {
+            let backoff = release_backoff(&layers, image, &share.key().group);
+            share.adopt_backoff(&mut share.inner.lock(), backoff);
         }
     }
 

@@ -142,7 +142,7 @@ impl SharePartition {
     /// lock since those deliveries ended, so no fetch has seen the records.
     fn deliveries_ended(&self, inner: &mut Inner, ended: Ms) {
         if matches!(&inner.phase, Phase::Active(state) if state.has_returned_records()) {
-            self.adopt_backoff(inner);
+            self.adopt_backoff(inner, self.settings_and_backoff().1);
             let Inner { phase: Phase::Active(state), backoff, .. } = inner else { return };
             state.start_backoff(*backoff, ended, self.now());
         }
@@ -150,8 +150,7 @@ impl SharePartition {
     }
 
     /// Applies a shorter back-off also to the records that already wait.
-    pub(super) fn adopt_backoff(&self, inner: &mut Inner) {
-        let (_, backoff) = self.settings_and_backoff();
+    pub(super) fn adopt_backoff(&self, inner: &mut Inner, backoff: ReleaseBackoff) {
         if let Phase::Active(state) = &mut inner.phase
             && std::mem::replace(&mut inner.backoff, backoff) != backoff
         {

@@ -101,7 +101,7 @@ impl CachedSettings {
 }
 
 /// The group's `share.release.backoff.*` settings.
-fn release_backoff(layers: &Layers, image: &MetadataImage, group: &str) -> ReleaseBackoff {
+pub(super) fn release_backoff(layers: &Layers, image: &MetadataImage, group: &str) -> ReleaseBackoff {
     let own = image.configs().props(&ConfigResource::group(group));
     let Value::Text(mode) = layers.group_value(&own, "share.release.backoff.mode") else {
         return ReleaseBackoff::Off;

@@ -204,6 +204,7 @@ pub(super) fn subscribe(publisher: &Publisher, broker: &Arc<Broker>, rng: Rng) {
         });
         follow(&broker, &broker.share_states, SHARE_GROUP_STATE, delta, image, |_, _, _| {});
         broker.share.metadata_changed();
+        broker.share.adopt_backoffs(image);
     }));
 }
 
