@@ -1,7 +1,7 @@
 //! Translates a container's `KAFKA_…` and `KAFKA_CFG_…` variables into configuration properties.
 
 use super::{CliError, Environment, docker_bitnami, docker_values};
-use crate::config::Props;
+use crate::config::{Props, broker};
 
 /// Variables that configure the JVM or the scripts of other images.
 const IGNORED: [&str; 16] = [
@@ -23,8 +23,8 @@ const IGNORED: [&str; 16] = [
     "KAFKA_VERSION",
 ];
 /// Prefixes of variables for JMX, Log4j and Confluent's own components, and of those that Kubernetes sets for a service named `kafka`.
-const IGNORED_PREFIXES: [&str; 6] =
-    ["KAFKA_CONFLUENT_", "KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_PORT_", "KAFKA_REST_", "KAFKA_SERVICE_PORT"];
+const IGNORED_PREFIXES: [&str; 5] =
+    ["KAFKA_CONFLUENT_", "KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_PORT_", "KAFKA_SERVICE_PORT"];
 
 /// Returns the properties that the environment sets. `KAFKA_X` overrides `KAFKA_CFG_X`.
 pub(super) fn properties(environment: &Environment, warnings: &mut Vec<String>) -> Result<Props, CliError> {
@@ -90,6 +90,8 @@ fn is_ignored(name: &str) -> bool {
     IGNORED.contains(&name)
         || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         || docker_bitnami::is_script_variable(name)
+        // Confluent's REST Proxy has the prefix of the REST API's properties.
+        || (name.starts_with("KAFKA_REST_") && broker::property(&key_of(&name["KAFKA_".len()..])).is_none())
 }
 
 /// Maps `NODE_ID` to `node.id`. Two underscores stand for an underscore, and three for a hyphen.
@@ -141,6 +143,13 @@ mod tests {
         ]);
         let expected = props(&[("broker.rack", "short"), ("node.id", "8"), ("num.partitions", "3")]);
         assert_eq!(properties(&environment).expect("properties"), expected);
+    }
+
+    #[test]
+    fn only_the_rest_variables_of_confluents_proxy_are_ignored() {
+        let environment =
+            props(&[("KAFKA_REST_LISTENER", ":8082"), ("KAFKA_REST_LISTENERS", "http://:8082")]);
+        assert_eq!(properties(&environment).expect("properties"), props(&[("rest.listener", ":8082")]));
     }
 
     #[test]
