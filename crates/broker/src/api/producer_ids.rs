@@ -29,7 +29,7 @@ impl ProducerIdStock {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         };
         // A block from before the first mirror is discarded, because the source may have issued the same ids.
-        if let Some(id) = block.next().filter(|id| *id >= broker.image().producer_ids_before_mirroring()) {
+        if let Some(id) = block.next().filter(|id| *id >= broker.image().lowest_usable_producer_id()) {
             return Ok(id);
         }
         let id = broker.config.node_id;

@@ -20,6 +20,10 @@ use crate::schema::mirror::{
 };
 use crate::types::{NodeId, ProducerId, Rng, TopicId, murmur2, uuid_from_base64, uuid_to_base64};
 
+/// The first mirror skips at least this many producer ids, which is more than a source that counts from 0 ever issues.
+#[doc(hidden)]
+pub const PRODUCER_ID_JUMP_MIN: ProducerId = 1 << 40;
+
 /// At level 1 while any mirroring state is stored. That stops older releases, which would accept writes to mirrored topics. The controller
 /// sets the level, and ApiVersions does not report it.
 pub const FEATURE: &str = "ottla.mirror.version";
@@ -268,6 +272,12 @@ impl MetadataImage {
     #[doc(hidden)]
     pub fn producer_ids_before_mirroring(&self) -> ProducerId {
         self.mirrors.earlier_producer_ids
+    }
+
+    /// A broker must discard the producer ids below this one that it holds. Unlike [`Self::producer_ids_before_mirroring`], it outlasts a purge.
+    #[doc(hidden)]
+    pub fn lowest_usable_producer_id(&self) -> ProducerId {
+        self.producer_ids().next().saturating_sub(PRODUCER_ID_JUMP_MIN)
     }
 
     /// The broker that syncs `mirror`. With rendezvous hashing, fencing another broker does not change it.

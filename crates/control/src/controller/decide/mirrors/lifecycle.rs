@@ -6,7 +6,7 @@ use crate::controller::command::ApiError;
 use crate::controller::decide::features::not_supported;
 use crate::controller::decide::topics::invalid_name;
 use crate::metadata::MetadataImage;
-use crate::metadata::mirrors::{FEATURE, MirrorKey};
+use crate::metadata::mirrors::{FEATURE, MirrorKey, PRODUCER_ID_JUMP_MIN};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord, ProducerIdsRecord};
 use crate::schema::mirror::{Mirror, MirrorOptions, SourceAccess, TopicState, to_json};
 use crate::telemetry::text::is_unsafe;
@@ -16,8 +16,6 @@ const MIRRORS_MAX: usize = 100;
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 const BOOTSTRAP_BYTES_MAX: usize = 16 << 10;
 const SOURCE_CONFIG_BYTES_MAX: usize = 4 << 20;
-/// More producer ids than a source that counts from 0 ever issues.
-const PRODUCER_ID_JUMP_MIN: ProducerId = 1 << 40;
 /// The random part separates clusters that mirror each other. The ids stay exact as JSON numbers.
 const PRODUCER_ID_JUMP_SPREAD: u64 = 1 << 52;
 
