@@ -21,6 +21,7 @@ from rig.broker import Broker
 from rig.cli import cli
 from rig.load import fill, records
 from rig.logins import Login
+from rig.mirroring import QUICK_REFRESH, Site
 from rig.prometheus import enable_http, node_get, scraped
 from rig.protoc import ProtoFile
 from rig.rest import FAST_QUEUES, Rest, b64, enable_rest, error_code, media_type, ok, until_waiting
@@ -555,3 +556,28 @@ def test_no_response_can_be_taken_for_a_page(rest, topic):
                      rest.get(f"/topics/{events}/partitions/0/records", html, format="text"), rest.post(f"/topics/{events}", {markup: 1}, html)):
         assert response.headers.get_content_type().endswith("json") and response.headers["X-Content-Type-Options"] == "nosniff"
         assert "script" not in str(response.headers) and "X-Injected" not in response.headers
+
+
+@pytest.mark.parametrize("is_purged", [False, True])
+def test_producer_ids_from_before_the_first_mirror_are_not_used(new_broker, is_purged):
+    """Both clusters count their producer ids from 0, so the target would drop its own batches as duplicates of mirrored ones."""
+    source, target = (new_broker(f"rest-{it}", QUICK_REFRESH, start=False) for it in ("source", "target"))
+    for node, first_topic in [(source, "events"), (target, "other")]:
+        enable_rest(node)
+        node.start()
+        ok(Rest(node).post(f"/topics/{first_topic}/raw", b"0"))
+
+    def produce_idempotently(node, value):
+        producer, errors = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True}), []
+        producer.produce("events", value, on_delivery=lambda error, _: errors.append(error))
+        assert producer.flush(60) == 0 and errors == [None]
+
+    produce_idempotently(source, "1")
+    site = Site(target)
+    site.run(f"mirror create move --source {source.bootstrap} --topics events")
+    site.until_copy_of(Site(source), "events")
+    for command in ["promote move", "delete move", "purge"] if is_purged else ["forward move"]:
+        site.run(f"mirror {command}" + " --yes" * is_purged)
+    Rest(target).write("events", "2")
+    produce_idempotently(target, "3")
+    assert Rest(target if is_purged else source).values("events") == ["0", "1", "2", "3"]

@@ -2,6 +2,7 @@
 import contextlib
 import http.client
 import itertools
+import re
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -182,6 +183,64 @@ def test_a_queue_is_shared_with_a_share_consumer(cluster, nodes, name):
     queues.until_offset(Site(cluster), name, 2)
 
 
+def test_http_workers_take_no_partition_from_a_share_consumer(cluster, nodes, name):
+    queue = create_queue(cluster, name, leaders=(1, 2, 3))
+    with ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": name}) as consumer:
+        consumer.subscribe([name])
+
+        def all_have_every_partition():
+            assert not list(consumer.poll(0.1)) and not any(ok(it.receive(queue))["records"] for it in nodes)
+            members = Site(cluster).json(f"groups describe {name}")["groups"][0]["members"]
+            return len(members) == 4 and all(sum(map(len, it["assignment"].values())) == 3 for it in members)
+
+        until("the four members have three partitions each", all_have_every_partition)
+
+
+def test_one_request_passes_many_aborted_transactions(cluster, nodes, name):
+    queue = create_queue(cluster, name, settings="share.isolation.level=read_committed")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name, "retry.backoff.ms": 1})
+    producer.init_transactions(60)
+    for value, end in [("aborted", producer.abort_transaction)] * 30 + [("job", producer.commit_transaction)]:
+        producer.begin_transaction()
+        producer.produce(name, value)
+        assert producer.flush(60) == 0
+        end(60)
+    until("the last transaction is stable", lambda: nodes[0].values(name) == ["job"])
+    assert deliveries(ok(nodes[1].receive(queue))["records"]) == [("job", 1)]
+
+
+def test_a_waiting_worker_is_told_that_its_broker_stops(cluster, nodes, name):
+    queue = create_queue(cluster, name)
+    until_waiting(cluster.node(2), 0)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(nodes[1].receive, queue, timeout=30_000)
+        until_waiting(cluster.node(2), 1)
+        cluster.node(2).stop()
+        assert error_code(waiting.result()) == 503
+
+
+def test_a_write_that_reaches_a_recreated_topic_does_not_hide_the_next(cluster, nodes, name):
+    create(cluster, name, **{"min.insync.replicas": "3"})
+    cluster.node(3).stop()
+    until("the ISR shrinks", lambda: cluster.in_sync(name, 2, [cluster.node(1)]))
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(nodes[0].write, name, "first")
+        until("the write is rejected", lambda: re.search(f"{name}.*NOT_ENOUGH_REPLICAS", cluster.node(1).log.read_text()))
+        Site(cluster).run(f"topics delete {name} --yes")
+        create_topics(cluster, name, assignment=[[1, 2]])
+        waiting.result()
+    nodes[0].write(name, "second")
+    assert nodes[0].values(name) == ["first", "second"]
+
+
+def test_records_without_a_key_avoid_a_partition_under_min_isr(cluster, nodes, name):
+    create_topics(cluster, name, assignment=[[1, 3], [1, 2]], config={"min.insync.replicas": "2"})
+    cluster.until_in_sync(name)
+    cluster.node(3).stop()
+    until("the ISR shrinks", lambda: cluster.metadata(name, [cluster.node(1)]).topics[name].partitions[0].isrs == [1])
+    assert [ok(nodes[0].post(f"/topics/{name}/raw", b"x"))["partition"] for _ in range(4)] == [1] * 4
+
+
 def test_a_consumer_group_is_no_queue(cluster, nodes, name):
     create(cluster, name)
     with contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name, "group.protocol": "consumer"})) as consumer:
@@ -261,7 +320,7 @@ class Workload:
             while self.reading.is_set():
                 event = stream.event()
                 if event.name:
-                    assert event.name == "error" and event.data["error_code"] == 503, event
+                    assert event.name == "error" and event.data["error_code"] in (503, 50003), event
                 else:
                     self.streamed.append((event.data["partition"], event.data["offset"], event.data["value"]))
                     self.last_id = stream.last_id

@@ -11,8 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from rig import wire
-from rig.admin import create_coordinator_topics
+from rig.admin import create_coordinator_topics, create_topics
 from rig.broker import Broker
+from rig.cluster import Cluster
 from rig.load import fill
 from rig.prometheus import enable_http
 from rig.rest import FAST_QUEUES, Rest, enable_rest, error_code, ok, read_response, until_waiting
@@ -112,7 +113,7 @@ def test_a_vanished_reader_frees_its_place_at_once(broker, rest, topic):
     assert time.monotonic() - began < 8, "sooner than a timeout or the stream's next comment"
 
 
-def test_stalled_clients_are_disconnected_and_a_quiet_stream_is_not(broker, rest, topic):
+def test_stalled_senders_are_disconnected_and_stalled_readers_only_at_a_limit(broker, rest, topic):
     """One test has them all, because each takes 10 s."""
     quiet, full = topic(suffix="-quiet"), topic(suffix="-full")
     fill(broker, full, [bytes(100_000)] * 150)
@@ -123,11 +124,37 @@ def test_stalled_clients_are_disconnected_and_a_quiet_stream_is_not(broker, rest
         until_waiting(broker, 2)
         assert ok(rest.read(full))
         assert error_code(read_response(sender)) == 408
-        until_waiting(broker, 1)
-        assert is_closed(unread) and is_closed(head)
-        stream.until_comment()
+        assert is_closed(head)
+        for _ in range(2):
+            stream.until_comment()
+        until_waiting(broker, 2)
+        with contextlib.ExitStack() as others:
+            for _ in range(WAITING - 2):
+                others.enter_context(rest.stream(quiet)).first_id()
+            assert error_code(rest.get(f"/topics/{quiet}/stream")) == 503
+            with rest.stream(quiet) as event_source:
+                event = event_source.event()
+                assert (event.name, event.data["error_code"]) == ("error", 503)
+            until_waiting(broker, WAITING - 1)
+        assert is_closed(unread)
         rest.write(quiet, "first")
         assert stream.values(1) == ["first"]
+
+
+def test_writes_to_an_unavailable_partition_yield_their_memory(ends):
+    cluster = ends(Cluster("rest-yield", nodes=2, controllers=1, properties={"queued.max.request.bytes": 64 * MIB}))
+    enable_rest(*cluster.nodes)
+    cluster.start()
+    create_topics(cluster, "sick", assignment=[[1, 2]], config={"min.insync.replicas": "2"})
+    create_topics(cluster, "healthy", assignment=[[1]])
+    cluster.until_in_sync("sick")
+    cluster.node(2).stop()
+    rest, body = Rest(cluster.node(1)), bytes(MIB // 2)
+    with contextlib.ExitStack() as stack:
+        senders = [stack.enter_context(rest.send("POST", "/topics/sick/raw", {"Content-Length": str(len(body))}, body)) for _ in range(20)]
+        [first, *_] = until("a sender gets a response", lambda: select.select(senders, [], [], 0)[0])
+        assert error_code(read_response(first)) == 50003
+        ok(rest.post("/topics/healthy/raw", body))
 
 
 def test_stalled_senders_yield_their_memory(rest, topic):

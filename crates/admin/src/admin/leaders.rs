@@ -27,10 +27,7 @@ impl Leaders {
         for mut topic in response.topics {
             let name = topic.name.as_ref().map_or_else(String::new, |name| name.to_string());
             if topic.error_code == ErrorCode::PolicyViolation.code() {
-                let why = format!(
-                    "Topic {name} does not exist, and may not be created automatically. `ottla topics create --dry-run` names the rule"
-                );
-                return Err(KafkaError::new(ErrorCode::PolicyViolation, why).into());
+                return Err(forbidden_topic(&name));
             }
             if topic.error_code != ErrorCode::UnknownTopicOrPartition.code() {
                 KafkaError::check(topic.error_code, Some(&format!("Topic {name}")))?;
@@ -62,6 +59,14 @@ impl Leaders {
 
 pub(super) fn missing_topic(topic: &str) -> AdminError {
     KafkaError::new(ErrorCode::UnknownTopicOrPartition, format!("Topic {topic} does not exist")).into()
+}
+
+/// A topic policy has prevented the automatic creation. The metadata response has no message.
+pub(super) fn forbidden_topic(topic: &str) -> AdminError {
+    let why = format!(
+        "Topic {topic} does not exist, and may not be created automatically. `ottla topics create --dry-run` names the rule"
+    );
+    KafkaError::new(ErrorCode::PolicyViolation, why).into()
 }
 
 pub(super) fn missing_partition(topic: &str, partition: PartitionIndex, count: usize) -> AdminError {

@@ -10,3 +10,5 @@
 pub const SESSIONLESS_EPOCH: i32 = -2;
 /// Also has the leader check its loaded state, because the group's offsets may have been reset while it had no members.
 pub const SESSIONLESS_JOIN_EPOCH: i32 = -3;
+/// The client id of the REST API. Its members of a share group take records from every partition.
+pub const REST_CLIENT_ID: &str = "ottla-rest";

@@ -17,6 +17,8 @@ pub(super) struct ConnectionState {
     /// Each request and each stream holds a clone.
     uses: Arc<()>,
     pub(super) last_login: Mutex<Option<RecentLogin>>,
+    /// Set by the service. It returns true while no other client needs what a response that is not read holds.
+    pub(super) may_stall: Mutex<Option<Box<dyn Fn() -> bool + Send>>>,
 }
 
 /// A proxy sends the requests of many clients on one connection, so this names everything that the login was checked with.

@@ -168,6 +168,8 @@ async fn serve_requests(
     state: Arc<ConnectionState>,
 ) -> io::Result<()> {
     let (charge, drain) = (Mutex::new(Some(Arc::new(charge))), service.persistent_until.clone());
+    let stalled = Arc::clone(&state);
+    let may_stall = move || stalled.may_stall.lock().as_ref().is_some_and(|it| it());
     let identity = Mutex::new(None::<(Instant, Option<CertificateIdentity>)>);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         let certificate = certificate.as_ref().and_then(|certificate| {
@@ -198,7 +200,8 @@ async fn serve_requests(
         builder.header_read_timeout(HEAD_TIMEOUT).half_close(true);
         2 * CONNECTION_LIFETIME
     };
-    let mut connection = pin!(builder.serve_connection(WriteTimeout::new(conn, write_timeout), service));
+    let mut connection =
+        pin!(builder.serve_connection(WriteTimeout::new(conn, write_timeout, may_stall), service));
     let _tracked = drain.as_ref().map(Drain::track);
     let is_over = async {
         match &drain {

@@ -127,12 +127,17 @@ impl Reservation {
 
     /// Completes when another reservation waits for memory that this one could release.
     pub(super) async fn is_wanted(&self) {
-        let is_wanted = |state: &State| {
-            !state.total.waiting.is_empty()
-                || state.by_owner.get(&self.owner).is_some_and(|own| !own.waiting.is_empty())
-        };
         let mut changes = self.budget.state.subscribe();
-        _ = changes.wait_for(is_wanted).await;
+        _ = changes.wait_for(|state| self.has_waiters(state)).await;
+    }
+
+    pub(super) fn is_wanted_now(&self) -> bool {
+        self.has_waiters(&self.budget.state.borrow())
+    }
+
+    fn has_waiters(&self, state: &State) -> bool {
+        !state.total.waiting.is_empty()
+            || state.by_owner.get(&self.owner).is_some_and(|own| !own.waiting.is_empty())
     }
 }
 

@@ -6,18 +6,27 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::rt::{Read, ReadBufCursor, Write};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
+
+/// A socket takes nothing until megabytes of the kernel's buffers have drained, which takes a slow reader minutes.
+const STALL_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 
 pub(super) struct WriteTimeout<Io> {
     io: Io,
     limit: Duration,
-    /// Set while the socket takes nothing.
-    stalled: Option<Pin<Box<Sleep>>>,
+    /// Asked after each `limit` of a stall.
+    may_wait: Box<dyn Fn() -> bool + Send>,
+    /// Since when the socket takes nothing, and the next check.
+    stalled: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl<Io: Unpin> WriteTimeout<Io> {
-    pub(super) fn new(io: Io, limit: Duration) -> WriteTimeout<Io> {
-        WriteTimeout { io, limit, stalled: None }
+    pub(super) fn new(
+        io: Io,
+        limit: Duration,
+        may_wait: impl Fn() -> bool + Send + 'static,
+    ) -> WriteTimeout<Io> {
+        WriteTimeout { io, limit, may_wait: Box::new(may_wait), stalled: None }
     }
 
     fn poll_output<T>(
@@ -29,11 +38,18 @@ impl<Io: Unpin> WriteTimeout<Io> {
             self.stalled = None;
             return Poll::Ready(result);
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(self.limit)));
-        stalled
-            .as_mut()
-            .poll(cx)
-            .map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read its response")))
+        let (since, check) =
+            self.stalled.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(self.limit))));
+        while check.as_mut().poll(cx).is_ready() {
+            if since.elapsed() >= STALL_TIME_MAX || !(self.may_wait)() {
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "the client does not read its response",
+                )));
+            }
+            check.as_mut().reset(Instant::now() + self.limit);
+        }
+        Poll::Pending
     }
 }
 

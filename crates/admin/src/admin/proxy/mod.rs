@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 
 pub use self::queue::{Acquired, QueueTarget, Settlement};
 pub use self::read::{Position, ReadLimits};
-pub use self::write::{ProducerIds, ProxyRecord, Written};
+pub use self::write::{ProducerIds, ProducerLease, ProxyRecord, Written};
 use super::failover::while_leader;
 pub use super::fetching::read as read_records;
-use super::leaders::missing_topic;
+use super::leaders::{forbidden_topic, missing_topic};
 pub use super::share_consumer::membership::Membership;
 use super::{AdminClient, AdminError, KafkaError};
 use crate::types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -105,6 +105,9 @@ impl ProxyClient {
         let mut topic = response.topics.pop().ok_or(ErrorCode::LeaderNotAvailable)?;
         if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Err(missing_topic(name));
+        }
+        if topic.error_code == ErrorCode::PolicyViolation.code() {
+            return Err(forbidden_topic(name));
         }
         KafkaError::check(topic.error_code, Some(&format!("Topic {name}")))?;
         if topic.partitions.is_empty() {

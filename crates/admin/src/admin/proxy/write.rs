@@ -17,7 +17,9 @@ use crate::schema::api::ProduceRequest;
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::produce_response::PartitionProduceResponse;
 use crate::schema::text;
-use crate::types::{ErrorCode, Ms, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
+use crate::types::{
+    ErrorCode, Ms, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition,
+};
 use crate::wire::records::BatchBuilder;
 
 /// Within the default `max.message.bytes`.
@@ -59,21 +61,31 @@ type Outcome = Result<Written, Arc<AdminError>>;
 #[derive(Default)]
 pub struct ProducerIds(Mutex<Vec<ProducerState>>);
 
+impl ProducerIds {
+    /// Borrows an idle id that is at least `lowest`. A lower one may also be that of a mirrored producer, whose batches it would duplicate.
+    pub fn lease(&self, lowest: ProducerId) -> ProducerLease<'_> {
+        let mut idle = self.0.lock();
+        let state = std::iter::from_fn(|| idle.pop()).find(|it| it.id >= lowest);
+        ProducerLease { ids: self, state, is_in_doubt: false }
+    }
+}
+
 struct ProducerState {
     id: ProducerId,
     epoch: ProducerEpoch,
-    next_sequences: BTreeMap<(TopicId, PartitionIndex), i32>,
+    /// By name, as in the request. With the topic's id, a batch that has reached a recreated topic would have its sequence used again.
+    next_sequences: BTreeMap<TopicPartition, i32>,
 }
 
 /// A borrowed producer id.
-struct Lease<'a> {
+pub struct ProducerLease<'a> {
     ids: &'a ProducerIds,
     state: Option<ProducerState>,
     /// Set while a batch with the next sequence may be in a log. Another batch with that sequence would pass for its duplicate, and be lost.
     is_in_doubt: bool,
 }
 
-impl Lease<'_> {
+impl ProducerLease<'_> {
     fn bump_epoch(&mut self) {
         self.state = self
             .state
@@ -83,7 +95,7 @@ impl Lease<'_> {
     }
 }
 
-impl Drop for Lease<'_> {
+impl Drop for ProducerLease<'_> {
     fn drop(&mut self) {
         if self.is_in_doubt || self.state.as_ref().is_some_and(|it| it.next_sequences.len() > SEQUENCES_MAX) {
             self.bump_epoch();
@@ -108,7 +120,7 @@ struct Write<'a> {
     client: &'a ProxyClient,
     route: Arc<TopicRoute>,
     records: &'a [ProxyRecord],
-    lease: Lease<'a>,
+    lease: ProducerLease<'a>,
     queues: BTreeMap<PartitionIndex, PartitionQueue>,
     outcomes: Vec<Option<Outcome>>,
     batch_bytes: usize,
@@ -118,19 +130,21 @@ struct Write<'a> {
 
 impl ProxyClient {
     /// Returns the outcome of each record within `limit`. A partition has one batch in flight, so retries cannot reorder its records.
+    /// A failed attempt is the last one if `may_retry` returns false.
     pub async fn write(
         &self,
-        ids: &ProducerIds,
+        mut lease: ProducerLease<'_>,
         route: Arc<TopicRoute>,
         records: &[ProxyRecord],
         limit: Duration,
+        may_retry: impl Fn() -> bool,
     ) -> Vec<Outcome> {
         let mut queues = BTreeMap::<PartitionIndex, PartitionQueue>::new();
         for (index, record) in records.iter().enumerate() {
             assert!(route.has_partition(record.partition), "the caller checks the partitions");
             queues.entry(record.partition).or_default().indexes.push_back(index);
         }
-        let lease = Lease { ids, state: ids.0.lock().pop(), is_in_doubt: true };
+        lease.is_in_doubt = true;
         let (outcomes, deadline) = (vec![None; records.len()], Instant::now() + limit);
         let mut write = Write {
             client: self,
@@ -146,12 +160,14 @@ impl ProxyClient {
         while !write.queues.is_empty() {
             write.send_round(deadline).await;
             if write.queues.values().any(|it| it.last_error.is_some()) {
-                if !retry.pause().await || Instant::now() >= deadline {
+                if !may_retry() || !retry.pause().await || Instant::now() >= deadline {
                     break;
                 }
                 // If the lookup fails, the next round tries the same leaders.
                 match timeout_at(deadline, Box::pin(self.look_up(&write.route.name, false))).await {
-                    Ok(Ok(route)) if route.id == write.route.id => write.route = route,
+                    Ok(Ok(route)) if write.queues.keys().all(|it| route.has_partition(*it)) => {
+                        write.route = route
+                    }
                     _ => {}
                 }
             }
@@ -196,7 +212,8 @@ impl Write<'_> {
         let producer = self.lease.state.as_ref().expect("the round has a producer id");
         let batches = self.queues.iter_mut().map(|(&partition, queue)| {
             let (bytes, _) = queue.batch.get_or_insert_with(|| {
-                let sequence = producer.next_sequences.get(&(self.route.id, partition)).copied().unwrap_or(0);
+                let sequence =
+                    producer.next_sequences.get(&self.route.partition(partition)).copied().unwrap_or(0);
                 let (mut batch, mut count) =
                     (BatchBuilder::new(0).producer(producer.id, producer.epoch, sequence), 0);
                 for record in queue.indexes.iter().map(|index| &self.records[*index]) {
@@ -236,7 +253,7 @@ impl Write<'_> {
                     }));
                 }
                 let producer = self.lease.state.as_mut().expect("the round has a producer id");
-                let sequence = producer.next_sequences.entry((self.route.id, partition)).or_insert(0);
+                let sequence = producer.next_sequences.entry(name()).or_insert(0);
                 *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
             }
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => {
@@ -371,8 +388,8 @@ mod tests {
     fn a_sequence_in_doubt_is_never_used_again() {
         let ids = ProducerIds::default();
         let return_state = |epoch, is_in_doubt| {
-            let next_sequences = BTreeMap::from([((TopicId::NIL, 0), 5)]);
-            drop(Lease {
+            let next_sequences = BTreeMap::from([(TopicPartition::new("t", 0), 5)]);
+            drop(ProducerLease {
                 ids: &ids,
                 state: Some(ProducerState { id: 1, epoch, next_sequences }),
                 is_in_doubt,

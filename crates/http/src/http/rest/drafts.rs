@@ -16,6 +16,8 @@ use crate::admin::AdminError;
 use crate::admin::producer::partition_of_key;
 use crate::admin::proxy::{ProxyRecord, TopicRoute};
 use crate::admin::record::conversion::RecordPart;
+use crate::api::cluster::node_report::min_isr_of;
+use crate::http::shared_bytes::Reservation;
 use crate::types::{Ms, Offset, PartitionIndex};
 
 pub(super) const RECORDS_MAX: usize = 100_000;
@@ -144,12 +146,15 @@ impl Drafts {
                 Err(error) => rejections.push((index, error)),
             }
         }
+        let lowest_id = call.server.backend.broker.metadata.load().lowest_usable_producer_id();
         let written = client
             .write(
-                &call.server.producer_ids,
+                call.server.producer_ids.lease(lowest_id),
                 route,
                 &records,
                 deadline.saturating_duration_since(Instant::now()),
+                // Retries for one unavailable partition must not hold the memory that the writes to all others need.
+                || !memory.reservation.as_ref().is_some_and(Reservation::is_wanted_now),
             )
             .await;
         let (mut outcomes, mut rejections) =
@@ -233,18 +238,29 @@ impl Drafts {
 
     fn assign_partitions(&mut self, call: &Call, route: &TopicRoute) {
         let (count, mut keyless) = (route.leaders.len(), None);
-        let choose = || {
-            let first = call.server.rotation.fetch_add(1, Ordering::Relaxed) % count;
-            (first..count).chain(0..first).find(|it| route.leaders[*it] >= 0).unwrap_or(first)
-                as PartitionIndex
-        };
         for draft in &mut self.records {
             let Ok(record) = draft else { continue };
             match (record.partition, &record.key) {
                 (ANY_PARTITION, Some(key)) => record.partition = partition_of_key(key, count),
-                (ANY_PARTITION, None) => record.partition = *keyless.get_or_insert_with(choose),
+                (ANY_PARTITION, None) => {
+                    record.partition = *keyless.get_or_insert_with(|| any_partition(call, route))
+                }
                 (index, _) => _ = check_partition(route, Some(index)).map_err(|error| *draft = Err(error)),
             }
         }
     }
+}
+
+/// Rotates among the partitions that can take a write, if there are any.
+fn any_partition(call: &Call, route: &TopicRoute) -> PartitionIndex {
+    let (broker, count) = (&call.server.backend.broker, route.leaders.len());
+    let image = broker.metadata.load();
+    let is_writable = |index: &PartitionIndex| {
+        image.topics().partition(&route.name, *index).is_some_and(|it| {
+            let min_isr = || it.effective_min_isr(min_isr_of(&image, &broker.layers.load(), &route.name));
+            it.leader >= 0 && (it.isr.len() == it.replicas.len() || it.isr.len() >= min_isr())
+        })
+    };
+    let first = (call.server.rotation.fetch_add(1, Ordering::Relaxed) % count) as PartitionIndex;
+    (first..count as PartitionIndex).chain(0..first).find(is_writable).unwrap_or(first)
 }

@@ -65,6 +65,10 @@ impl WaitingRequests {
         WaitingRequests { count_max, by_owner: Arc::default(), stats }
     }
 
+    pub(super) fn is_full(&self, owner: &Owner) -> bool {
+        self.admit(owner).is_err()
+    }
+
     pub(super) fn admit(&self, owner: &Owner) -> Result<WaitingSlot, RestError> {
         let mut by_owner = self.by_owner.lock();
         let own = by_owner.get(owner).copied().unwrap_or(0);

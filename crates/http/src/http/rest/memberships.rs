@@ -15,12 +15,13 @@ use super::RestServer;
 use super::call::Call;
 use super::error::RestError;
 use super::limits::Quota;
+use super::render::SchemaOutage;
 use crate::admin::AdminError;
 use crate::admin::proxy::Membership;
 use crate::types::{ErrorCode, NodeId};
 
 const MEMBERSHIPS_MAX: usize = 1000;
-/// Ordinary share consumers do not read the member's partitions until it has left.
+/// The group's offsets cannot be reset until the member has left.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A member that does not leave is removed when its session expires.
@@ -50,6 +51,7 @@ pub(super) struct Member {
     checked_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// Only the request that has waited longest is woken by a new record.
     pub(super) first_in_line: Semaphore,
+    pub(super) schema_outage: SchemaOutage,
 }
 
 /// Keeps the member in its group.
@@ -107,8 +109,13 @@ fn find_or_start(call: &Call, key: MemberKey) -> Result<MemberUse, RestError> {
         )));
     }
     let (status, uses) = (watch::Sender::new(Status::Joining(None)), Mutex::new((1, Instant::now())));
-    let member =
-        Arc::new(Member { status, uses, checked_at: Mutex::default(), first_in_line: Semaphore::new(1) });
+    let member = Arc::new(Member {
+        status,
+        uses,
+        checked_at: Mutex::default(),
+        first_in_line: Semaphore::new(1),
+        schema_outage: SchemaOutage::default(),
+    });
     members.insert(key.clone(), Arc::clone(&member));
     drop(members);
     let membership = call.unchecked_client(Quota::Other).membership(&server.env, &key.1, &key.2);

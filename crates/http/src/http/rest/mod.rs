@@ -61,8 +61,9 @@ use crate::config::memory::Budget;
 use crate::config::rest::{LISTENER_NAME, OPTIONAL_KEY, RestSettings};
 use crate::env::{Env, Signal};
 use crate::monitoring::RestStats;
+use crate::schema::sessionless_share::REST_CLIENT_ID;
 
-const ENTRANCE: Entrance = Entrance { name: "REST API", client_id: "ottla-rest", listener: LISTENER_NAME };
+const ENTRANCE: Entrance = Entrance { name: "REST API", client_id: REST_CLIENT_ID, listener: LISTENER_NAME };
 /// The connections that remain for other requests when the most requests are waiting.
 const OTHER_CONNECTIONS_MAX: usize = 4096;
 const IDLE_CLIENTS_MAX: usize = 256;
@@ -151,9 +152,14 @@ impl RestServer {
         let (mut head, mut body) = request.into_parts();
         let (matched, mut is_admitted) = (routes::find(&head.method, head.uri.path()), false);
         let label = matched.as_ref().map_or("other", |it| it.template);
+        let is_stream = matched.as_ref().is_ok_and(|it| it.route == Route::Stream);
         let result = self.dispatch(&client, matched, &mut head, &mut body, &mut is_admitted).await;
+        let status = result.as_ref().map_or_else(RestError::status, |it| it.status().as_u16());
         let mut response = match result {
             Ok(response) => response,
+            Err(error) if is_stream && stream::retries_only_after_success(&head.headers, &error) => {
+                stream::failed(&error)
+            }
             Err(error) => {
                 // A client that waits for 100 Continue has sent nothing that could reset the connection.
                 if error.status() != 408 && !head.headers.contains_key(header::EXPECT) {
@@ -168,7 +174,7 @@ impl RestServer {
             // Only the first head of a connection counts against the memory of clients that have not logged in.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        *self.stats.requests.lock().entry((label, response.status().as_u16())).or_default() += 1;
+        *self.stats.requests.lock().entry((label, status)).or_default() += 1;
         response
     }
 
@@ -203,6 +209,12 @@ impl RestServer {
             User { principal, address: client.peer.ip().to_canonical(), has_logged_in: login.is_some() };
         let call = Call::new(Arc::clone(self), user, login, client.connection.begin_use());
         let matched = matched?;
+        if matches!(matched.route, Route::Records | Route::Stream) {
+            let (server, owner) = (Arc::clone(self), call.owner.clone());
+            *client.connection.may_stall.lock() = Some(Box::new(move || {
+                server.response_bytes.has_room(&owner, FETCH_BYTES) && !server.waiting.is_full(&owner)
+            }));
+        }
         routes::handle(matched.route, call, &Input::new(matched, head)?, body).await
     }
 }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::call::{Call, PooledClient};
+use super::call::{Call, PooledClient, REQUEST_TIMEOUT};
 use super::error::RestError;
 use super::formats::Format;
 use super::json;
@@ -32,6 +32,8 @@ const LOAD_TIME: Duration = Duration::from_secs(2);
 /// What asking the leaders has brought.
 enum Sweep {
     Received(Response),
+    /// Only transaction markers or compacted offsets were acquired, and records may follow them.
+    Advanced,
     /// No partition has a record for the group.
     Empty,
     /// A partition was skipped, or has failed.
@@ -63,12 +65,22 @@ pub(super) async fn receive(call: Call, input: &Input<'_>) -> Result<Response, R
     loop {
         let (is_complete, failure) = match Box::pin(receiver.sweep(woken_by)).await {
             Ok(Sweep::Received(response)) => return Ok(response),
+            Ok(Sweep::Advanced) if began.elapsed() < REQUEST_TIMEOUT.max(timeout) && !call.must_end() => {
+                continue;
+            }
+            Ok(Sweep::Advanced) => {
+                return Err(RestError::unavailable("The group is still passing offsets that have no record"));
+            }
             Ok(Sweep::Empty) => (true, None),
             Ok(Sweep::Incomplete(failure)) => (false, failure),
             Err(error) if error.is_retriable() && error.status() != 429 => (false, Some(error)),
             Err(error) => return Err(error),
         };
         let deadline = if is_complete { deadline } else { deadline.max(loaded_by) };
+        if Instant::now() < deadline && call.server.drain.begun.is_given() {
+            // An empty response would tell the worker that the queue was empty for its whole timeout.
+            return Err(RestError::unavailable("The broker is stopping"));
+        }
         if Instant::now() >= deadline || call.must_end() {
             return failure.map_or_else(|| Ok(receiver.response(Vec::new())), Err);
         }
@@ -108,6 +120,7 @@ impl Receiver<'_> {
         let mut turn = call.fetch_turn().await;
         let client = call.client(Quota::Fetch)?;
         self.route = turn.unless_stalled(client.route(&self.route.name, false)).await?;
+        turn.unless_stalled(self.member.schema_outage.check(call, &client.admin, &self.route.name)).await?;
         let (mut leaders, rotation) = (self.leaders(), call.server.rotation.fetch_add(1, Ordering::Relaxed));
         let count = leaders.len();
         let start = leaders.iter().position(|it| Some(it.0) == first).unwrap_or(rotation % count);
@@ -132,7 +145,7 @@ impl Receiver<'_> {
                     if is_check_due {
                         self.member.note_check(leader);
                     }
-                    let is_complete = acquired.is_complete && acquired.deliveries.is_empty();
+                    let (is_complete, has_advanced) = (acquired.is_complete, !acquired.deliveries.is_empty());
                     if let Some(response) = turn
                         .unless_stalled(self.hand_out(&client, target, holder, acquired.deliveries))
                         .await?
@@ -140,7 +153,9 @@ impl Receiver<'_> {
                         return Ok(Sweep::Received(response));
                     }
                     client.check_throttle()?;
-                    if !is_complete && matches!(sweep, Sweep::Empty) {
+                    if has_advanced {
+                        sweep = Sweep::Advanced;
+                    } else if !is_complete && matches!(sweep, Sweep::Empty) {
                         sweep = Sweep::Incomplete(None);
                     }
                     acquired.error
@@ -148,6 +163,7 @@ impl Receiver<'_> {
                 Err(error) => Some(error),
             };
             match error.map(RestError::from) {
+                Some(error) if error.is_retriable() && matches!(sweep, Sweep::Advanced) => {}
                 Some(error) if error.is_retriable() => sweep = Sweep::Incomplete(Some(error)),
                 Some(error) => return Err(error),
                 None => {}
@@ -175,6 +191,7 @@ impl Receiver<'_> {
             error: None,
         };
         let (renderer, pending) = Renderer::new(self.format, &self.route.name)
+            .reporting_to(&self.member.schema_outage)
             .run(self.call, &client.admin, bytes, pending, write_pending)
             .await?;
         for (delivery, mut batches) in pending.deliveries {

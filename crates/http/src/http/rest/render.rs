@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
 use super::call::Call;
@@ -20,7 +21,29 @@ pub(super) const BATCH_BYTES_MAX: usize = 32 << 20;
 /// Records that are not in Confluent's wire format can each look like another schema id.
 const SCHEMAS_MAX: usize = 100;
 
+/// A schema that the registry has failed to return. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct SchemaOutage(Arc<Mutex<Option<(SchemaRef, RecordPart)>>>);
+
+impl SchemaOutage {
+    /// Fails until that schema loads. A job that is acquired meanwhile would lose a delivery attempt without reaching a worker.
+    pub(super) async fn check(
+        &self,
+        call: &Call,
+        client: &AdminClient,
+        topic: &str,
+    ) -> Result<(), RestError> {
+        let Some((schema, part)) = *self.0.lock() else { return Ok(()) };
+        match Box::pin(schemas::load(call, client, topic, schema, part)).await {
+            Err(error) if error.status() >= 500 => return Err(error),
+            _ => *self.0.lock() = None,
+        }
+        Ok(())
+    }
+}
+
 pub(super) struct Renderer {
+    outage: Option<SchemaOutage>,
     format: Format,
     topic: Arc<str>,
     /// A schema that cannot be loaded has the reason.
@@ -35,6 +58,7 @@ pub(super) struct Renderer {
 impl Renderer {
     pub(super) fn new(format: Format, topic: &Arc<str>) -> Renderer {
         Renderer {
+            outage: None,
             format,
             topic: Arc::clone(topic),
             schemas: BTreeMap::new(),
@@ -42,6 +66,10 @@ impl Renderer {
             out: Vec::new(),
             count: 0,
         }
+    }
+
+    pub(super) fn reporting_to(self, outage: &SchemaOutage) -> Renderer {
+        Renderer { outage: Some(outage.clone()), ..self }
     }
 
     /// Calls `step`, which reads batches of `bytes`, again after each schema for which it has stopped.
@@ -62,7 +90,10 @@ impl Renderer {
             (self, state) = call.compute(8 * bytes, work).await?;
             let Some((schema, part)) = self.wanted.take() else { return Ok((self, state)) };
             let loaded = match schemas::load(call, client, &self.topic, schema, part).await {
-                Err(error) if error.status() >= 500 => return Err(error),
+                Err(error) if error.status() >= 500 => {
+                    self.outage.inspect(|it| *it.0.lock() = Some((schema, part)));
+                    return Err(error);
+                }
                 loaded => loaded.map_err(|error| error.message),
             };
             self.schemas.insert((schema, part), loaded);

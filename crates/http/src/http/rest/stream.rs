@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
@@ -21,6 +21,7 @@ use super::routes::Input;
 use crate::admin::proxy::TopicRoute;
 use crate::types::{Offset, PartitionIndex};
 
+const MEDIA_TYPE: &str = "text/event-stream";
 /// The id must fit into the header of a request.
 const PARTITIONS_MAX: usize = 1000;
 /// With more partitions, an id would be larger than most records.
@@ -116,15 +117,30 @@ pub(super) async fn open(call: Call, input: &Input<'_>) -> Result<Response, Rest
             Err(error) => Some((error_event(&error).into(), None)),
         }
     });
-    let mut response = Response::new(Body::from_stream(
+    Ok(response(Body::from_stream(
         stream::iter(first.into_iter().flatten()).chain(rest).map(Ok::<_, Infallible>),
-    ));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    )))
+}
+
+/// An `EventSource` reconnects after the end of a stream, but gives up after any status other than 200.
+pub(super) fn retries_only_after_success(request: &HeaderMap, error: &RestError) -> bool {
+    error.is_retriable() && header_text(request, header::ACCEPT).trim() == MEDIA_TYPE
+}
+
+/// A stream that has only the error.
+pub(super) fn failed(error: &RestError) -> Response {
+    let wait_ms = error.retry_after.map_or(0, |it| it.as_millis()).max(1000);
+    response([format!("retry: {wait_ms}\n").into_bytes(), error_event(error)].concat().into())
+}
+
+fn response(body: Body) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     // nginx would hold the events back until its buffer is full.
     response
         .headers_mut()
         .insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
-    Ok(response)
+    response
 }
 
 fn error_event(error: &RestError) -> Vec<u8> {

@@ -17,6 +17,7 @@ use crate::coordinator::group::record::GroupRecord;
 use crate::coordinator::group::state::GroupId;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::Topic;
+use crate::schema::sessionless_share::REST_CLIENT_ID;
 use crate::types::{CollectBTree, ErrorCode, Ms, PartitionIndex, TopicId};
 
 /// What a heartbeat may look at.
@@ -274,9 +275,15 @@ impl Step<'_> {
             topics: wanted(member, around.image).collect(),
             had: self.group.targets.get(id).cloned().unwrap_or_default(),
         };
-        let readers: Vec<Reader> = self.group.members.iter().map(reader).collect();
-        let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
-        for (member, target) in members.into_iter().zip(assign(&readers, &ready)) {
+        // Each broker is a member for the same few HTTP workers. Shares for those members would starve the other consumers.
+        let (over_http, consumers): (Vec<_>, Vec<_>) =
+            self.group.members.iter().partition(|(_, member)| *member.subscription.client_id == *REST_CLIENT_ID);
+        let mut targets = Vec::new();
+        for members in over_http.chunks(1).chain([&consumers[..]]) {
+            let readers: Vec<Reader> = members.iter().copied().map(reader).collect();
+            targets.extend(members.iter().map(|(id, _)| (*id).clone()).zip(assign(&readers, &ready)));
+        }
+        for (member, target) in targets {
             if self.group.targets.get(&member) != Some(&target) {
                 self.put(Change::Target(member, Some(target)));
             }
