@@ -60,7 +60,7 @@ fn the_tables_are_kafkas() {
     assert_eq!((seen["broker"], seen["topic"], seen["group"]), (379, 38, 27));
     // Ours on top.
     let ours = (broker::properties().len(), TOPIC_PROPERTIES.len(), GROUP_PROPERTIES.len());
-    assert_eq!(ours, (379 + 76, 38 + 13, 27 + 3));
+    assert_eq!(ours, (379 + 85, 38 + 13, 27 + 3));
 }
 
 #[test]
