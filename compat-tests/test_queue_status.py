@@ -228,6 +228,18 @@ def test_a_shorter_back_off_shortens_the_waits_that_have_begun(node, cli, name):
         worker.drain(1)
 
 
+def test_a_purge_during_a_back_off_delivers_no_purged_job(node, cli, name):
+    make_queue(node, name, LONG_BACKOFF)
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker:
+        worker.drain(1, AcknowledgeType.RELEASE)
+    add_jobs(node, name, 5)
+    until("the purge succeeds", lambda: cli.run("groups", "reset-offsets", name, "--topic", name, "--to-latest", "--yes", status=None).returncode == 0)
+    add_jobs(node, name, 1)
+    with Worker(node.bootstrap, name, name) as worker:
+        assert [it.offset() for it in worker.take()] == [6]
+
+
 def test_explain_names_the_lock_of_a_worker_that_acknowledges_too_late(node, cli, name):
     make_queue(node, name, {**LONG_BACKOFF, "share.record.lock.duration.ms": "1000"})
     add_jobs(node, name, 1)

@@ -42,6 +42,8 @@ def running(command, directory):
 
     try:
         yield lines
+        process.terminate()
+        process.wait(60)
     finally:
         process.kill()
         process.wait()
@@ -76,6 +78,7 @@ def test_the_guide_retries_with_back_off_and_replays_to_its_group_alone(new_brok
         until("both jobs come again", lambda: len(lines()) >= len(first) + 2)
         assert sorted(lines()[len(first):]) == ["corrupt 3, attempt 1: reject", "upload 4, attempt 1: accept"]
     assert len(values(broker, "jobs")) == 4
+    assert "Empty" in cli(broker, "groups describe workers").stdout, "the worker leaves its group on SIGTERM"
 
 
 def create_queue(server, options=""):

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::partition::{Inner, Phase, SharePartition};
+use super::partition::{Inner, Phase, SharePartition, StateCheck};
 use super::settings::GroupSettings;
 use super::state::{Acquire, Acquired, Content, Fetched, MemberId, Mode};
 use crate::replica::{FetchWaiter, PartitionRead, Read};
@@ -85,13 +85,14 @@ impl SharePartition {
         let Ok((log_start, _)) = self.partition().try_log_offsets() else { return Found::Busy };
         let from = {
             let mut inner = self.inner.lock();
-            let Inner { phase, waiters, is_read, passed_by, .. } = &mut *inner;
+            let Inner { phase, waiters, is_read, passed_by, check, .. } = &mut *inner;
             if let Some(waiter) = waiter {
                 waiters.add(waiter);
             }
             match phase {
                 Phase::Loading => return Found::Busy,
                 Phase::Ended(error) => return Found::Failed(*error),
+                Phase::Active(_) if *check != StateCheck::Passed => return Found::Busy,
                 Phase::Active(_) if *is_read => {
                     if let Some(waiter) = waiter {
                         passed_by.add(waiter);

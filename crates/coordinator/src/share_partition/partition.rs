@@ -72,6 +72,15 @@ pub(super) struct Inner {
     pub(super) redeliveries: VecDeque<redelivery::Request>,
     /// The settings under which the current back-offs began.
     backoff: ReleaseBackoff,
+    pub(super) check: StateCheck,
+}
+
+/// Whether the share coordinator has confirmed the loaded state. No record is acquired before, because a reset may have purged it.
+#[derive(PartialEq, Eq)]
+pub(super) enum StateCheck {
+    Passed,
+    Due,
+    InFlight,
 }
 
 /// A share partition's life.
@@ -105,6 +114,7 @@ impl SharePartition {
             letter_failure: None,
             redeliveries: VecDeque::new(),
             backoff: ReleaseBackoff::Off,
+            check: StateCheck::Passed,
         };
         Arc::new(SharePartition {
             settings: CachedSettings::new(Arc::clone(&key.group), settings_of),
@@ -257,6 +267,10 @@ impl SharePartition {
         let Phase::Active(state) = &mut inner.phase else { return };
         // Nobody but who knows the state may write to it.
         state.save_start();
+        // While a record is acquired the group has a member, so its offsets cannot have been reset.
+        if !state.has_acquired_records() {
+            inner.check = StateCheck::Due;
+        }
         drop(inner);
         self.changed.notify_one();
     }
@@ -401,12 +415,15 @@ impl SharePartition {
             let may_write = writing.is_none() && not_before <= Instant::now();
             let (mut write, letters, deadline, is_unused, is_redelivery_turn) = {
                 let mut inner = self.inner.lock();
-                let Inner { phase: Phase::Active(state), redeliveries, retires, .. } = &mut *inner else {
+                let Inner { phase: Phase::Active(state), redeliveries, retires, check, .. } = &mut *inner else {
                     return;
                 };
                 let letters = state.take_stored_dead_letters();
                 let has_requests = may_write && !redeliveries.is_empty();
                 let write = if may_write && !(has_requests && may_redeliver) { state.begin_write() } else { None };
+                if write.is_some() && *check == StateCheck::Due {
+                    *check = StateCheck::InFlight;
+                }
                 let is_redelivery_turn = has_requests && write.is_none();
                 (write, letters, state.next_deadline(), *retires, is_redelivery_turn)
             };
@@ -476,11 +493,17 @@ impl SharePartition {
         }
         {
             let mut inner = self.inner.lock();
-            let Inner { phase: Phase::Active(state), acks, .. } = &mut *inner else { return };
+            let Inner { phase: Phase::Active(state), acks, check, .. } = &mut *inner else { return };
             for (ack, outcome) in state.end_write(outcome.map_err(of_coordinator)) {
                 if let Some(to) = acks.remove(&ack) {
                     let _gone = to.send(outcome);
                 }
+            }
+            if *check == StateCheck::InFlight && outcome.is_ok() {
+                *check = StateCheck::Passed;
+            } else if *check != StateCheck::Passed {
+                *check = StateCheck::Due;
+                state.save_start();
             }
             self.deliveries_ended(&mut inner, self.now());
         }

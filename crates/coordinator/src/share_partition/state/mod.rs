@@ -223,6 +223,10 @@ impl ShareState {
         true
     }
 
+    pub(crate) fn has_acquired_records(&self) -> bool {
+        self.spans.first_lock_end().is_some()
+    }
+
     /// When the first lock or back-off ends; `None` if no record has one.
     pub fn next_deadline(&self) -> Option<Ms> {
         self.spans.first_lock_end().into_iter().chain(self.spans.first_backoff_end()).min()

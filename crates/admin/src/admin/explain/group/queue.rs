@@ -29,8 +29,12 @@ pub(super) fn summary(facts: &Facts) -> Option<String> {
     known().next()?;
     let sum = |pick: fn(&SharePartitionStatus) -> i64| known().map(pick).fold(0, i64::saturating_add);
     let oldest = known().filter_map(|it| it.oldest_age_ms(report.now_ms)).max().filter(|ms| *ms > 0);
+    let letters = match sum(|it| it.awaiting_dead_letter) {
+        0 => String::new(),
+        count => format!(" The dead letters of {} are not written yet.", records(count)),
+    };
     Some(format!(
-        "Its queue has {} waiting, {} in flight and {} backing off.{}",
+        "Its queue has {} waiting, {} in flight and {} backing off.{letters}{}",
         records(sum(SharePartitionStatus::waiting)),
         sum(|it| it.acquired),
         sum(SharePartitionStatus::retained_backing_off),
@@ -225,7 +229,10 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         for holder in &it.holders {
             let member = facts.group.members.iter().find(|it| *it.id == *holder.member_id);
             let holder_name = member.map_or_else(
-                || format!("Client {}, which is not a member,", holder.member_id.escape_debug()),
+                || match holder.member_id.strip_suffix(" over HTTP").and_then(|it| it.split_once("_ of ")) {
+                    Some((_, principal)) => format!("An HTTP worker of {}", principal.escape_debug()),
+                    None => format!("Client {}, which is not a member,", holder.member_id.escape_debug()),
+                },
                 |it| format!("Member {}", it.identity()),
             );
             held.push(format!("{holder_name} holds {} of {}.", records(holder.records), name(partition)));
