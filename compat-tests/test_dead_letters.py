@@ -354,6 +354,20 @@ def test_again_recovers_a_redelivered_record_that_was_deleted(node, name):
     assert counted(read(node, name)) == counted(orders(2))
 
 
+@redelivers
+def test_a_record_that_was_produced_and_then_redelivered_can_fail_again(node, name):
+    queue = f"dlq.{name}"
+    with failed_jobs(node, name, 2) as worker:
+        assert counts(node.json(f"dead-letters replay {queue} --produce")) == {"produced": 1}
+        worker.is_fixed = True
+        worker.work(1)
+        assert counts(node.json(f"dead-letters replay {queue} --again")) == {"redelivered": 1}
+        worker.is_fixed = False
+        worker.work(1)
+        until_letters(node, queue, 2)
+        assert counts(node.json(f"dead-letters replay {queue}")) == {"redelivered": 1, "replayed_earlier": 1}
+
+
 def test_again_replays_each_letter_once_per_round_through_kills(node, name):
     queue = queue_of(node, name, 60)
     node.run(f"dead-letters replay {queue}")

@@ -274,6 +274,8 @@ impl<'a> State<'a> {
             [Some(letter.record_id), letter.redelivery_id].map(|id| Some(&*self.marks.get(&id?)?.batch));
         // A produced record has a new offset, so a later letter for the old one is a duplicate. A redelivered record keeps its offset.
         let produced = produced.filter(|it| self.is_current(it) || self.precedes(letter, it));
+        // After a later redelivery, the old offset can fail again.
+        let produced = produced.filter(|it| redelivered.is_none_or(|later| later.number < it.number));
         produced.into_iter().chain(redelivered.filter(|it| self.precedes(letter, it)))
     }
 
