@@ -24,7 +24,7 @@ from rig.logins import Login
 from rig.mirroring import QUICK_REFRESH, Site
 from rig.prometheus import enable_http, node_get, scraped
 from rig.protoc import ProtoFile
-from rig.rest import FAST_QUEUES, Rest, b64, enable_rest, error_code, media_type, ok, until_waiting
+from rig.rest import FAST_QUEUES, Rest, b64, enable_rest, error_code, media_type, ok, read_response, until_waiting
 from rig.schema_clients import VALIDATED, Job, OrderSchema, Write
 from rig.schema_registry import Registry, avro_record, enable_registry, registry_url
 from rig.wait import until
@@ -232,6 +232,21 @@ def test_a_v3_stream_returns_results_while_it_is_being_sent(rest, topic):
         connection.sendall(b"0\r\n\r\n")
         assert response.read().strip() == b""
     assert rest.values(events) == ["0", "1", "2"]
+
+
+def test_a_chunked_array_is_no_v3_stream(rest, topic):
+    body = json.dumps([{"value": text("a")}]).encode()
+    with rest.send("POST", v3(topic()), {"Transfer-Encoding": "chunked"}, b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)) as connection:
+        assert error_code(read_response(connection)) == 400
+
+
+def test_a_topic_that_is_restored_under_another_name_takes_every_record(broker, rest, topic):
+    events = topic(config={"deletion.grace.ms": "3600000"})
+    rest.write(events, "old")
+    cli(broker, f"topics delete {events} --yes")
+    cli(broker, f"topics restore {events} --as {events}-old")
+    ok(rest.post(f"/topics/{events}-old", {"records": [{"value": "new"}]}, format="text", **{"async": "true"}))
+    assert rest.values(f"{events}-old") == ["old", "new"]
 
 
 def test_an_invalid_request_writes_nothing(broker, rest, topic):

@@ -17,6 +17,7 @@ from rig.load import records
 from rig.mirroring import Site
 from rig.prometheus import enable_http
 from rig.rest import FAST_QUEUES, Rest, RoundRobinProxy, enable_rest, error_code, ok, until_waiting
+from rig.schema_registry import enable_registry
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no REST API")
@@ -241,6 +242,23 @@ def test_records_without_a_key_avoid_a_partition_under_min_isr(cluster, nodes, n
     assert [ok(nodes[0].post(f"/topics/{name}/raw", b"x"))["partition"] for _ in range(4)] == [1] * 4
 
 
+@pytest.mark.long
+def test_an_outage_of_the_registry_costs_only_the_first_job_an_attempt(ends):
+    cluster = ends(Cluster("rest-registry", nodes=2, controllers=1, properties=FAST_QUEUES))
+    enable_rest(*cluster.nodes)
+    for node in cluster.nodes:
+        enable_registry(node)
+    cluster.start()
+    for topic, replica in [("_schemas", 2), ("__consumer_offsets", 1), ("__share_group_state", 1), ("jobs", 1)]:
+        create_topics(cluster, topic, assignment=[[replica]], config={"cleanup.policy": "compact"} if topic == "_schemas" else {})
+    Site(cluster).run("configs set --group jobs share.auto.offset.reset=earliest")
+    ok(Rest(cluster.node(2)).produce("jobs", [{"value": it} for it in range(5)], "avro", value_schema='"int"'))
+    cluster.node(2).kill()
+    rest = Rest(cluster.node(1))
+    assert all(rest.receive("jobs/jobs", format="avro", timeout=1000).status >= 500 for _ in range(3))
+    assert Site(cluster.node(1)).json("groups describe jobs")["groups"][0]["queue"]["waiting"] >= 4
+
+
 def test_a_consumer_group_is_no_queue(cluster, nodes, name):
     create(cluster, name)
     with contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name, "group.protocol": "consumer"})) as consumer:
@@ -251,11 +269,17 @@ def test_a_consumer_group_is_no_queue(cluster, nodes, name):
 
 @pytest.mark.long
 def test_offsets_can_be_reset_once_the_workers_have_left(cluster, nodes, name):
-    queue, site = create_queue(cluster, name, "a"), Site(cluster)
-    ok(nodes[0].settle(queue, "accept", *nodes[1].take(queue)))
+    queue, site = create_queue(cluster, name, "a", settings="share.record.lock.duration.ms=15000"), Site(cluster)
+    began = time.monotonic()
+    [job] = nodes[1].take(queue)
     assert queues.members(site, name) == 1
-    until("the broker leaves the group", lambda: queues.members(site, name) == 0, 30, every=0.25)
-    site.run(f"groups reset-offsets {name} --topic {name} --to-earliest")
+    ok(nodes[0].settle(queue, "renew", job))
+    until("the broker that renews is a member too", lambda: queues.members(site, name) == 2)
+    ok(nodes[0].settle(queue, "accept", job))
+    until("a broker leaves the group", lambda: queues.members(site, name) < 2, every=0.25)
+    assert time.monotonic() - began >= 15, "the lock could still last"
+    until("both have left", lambda: queues.members(site, name) == 0, every=0.25)
+    site.run(f"groups reset-offsets {name} --topic {name} --to-earliest --yes")
     assert deliveries(nodes[1].take(queue)) == [("a", 1)]
 
 

@@ -179,7 +179,12 @@ def test_a_stream_has_at_most_1000_partitions(rest, topic):
 def test_the_share_group_memberships_are_limited(rest, topic):
     events = topic()
     with ThreadPoolExecutor(8) as pool:
-        statuses = list(pool.map(lambda it: rest.receive(f"group-{it}/{events}").status, range(1100)))
+        def exceed():
+            # The first joins are slow, and a member leaves after 10 s.
+            statuses = list(pool.map(lambda it: rest.receive(f"group-{it}/{events}").status, range(1100)))
+            return 503 in statuses and statuses
+
+        statuses = until("the limit is reached", exceed, 300)
     assert set(statuses) == {200, 503} and statuses.count(200) >= 990
     until("the idle members leave", lambda: rest.receive(f"another/{events}").status == 200)
 

@@ -17,9 +17,7 @@ use crate::schema::api::ProduceRequest;
 use crate::schema::api::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::schema::api::produce_response::PartitionProduceResponse;
 use crate::schema::text;
-use crate::types::{
-    ErrorCode, Ms, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition,
-};
+use crate::types::{ErrorCode, Ms, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::wire::records::BatchBuilder;
 
 /// Within the default `max.message.bytes`.
@@ -70,11 +68,31 @@ impl ProducerIds {
     }
 }
 
+/// A topic's name and id.
+type TopicKey = (Arc<str>, TopicId);
+
+/// No epoch, partition and sequence are used for two batches. A log can get another name or id, through a restore or while a request
+/// is retried, and its leader would acknowledge the second batch as a duplicate without writing it.
 struct ProducerState {
     id: ProducerId,
-    epoch: ProducerEpoch,
-    /// By name, as in the request. With the topic's id, a batch that has reached a recreated topic would have its sequence used again.
-    next_sequences: BTreeMap<TopicPartition, i32>,
+    next_epoch: ProducerEpoch,
+    epochs: BTreeMap<TopicKey, ProducerEpoch>,
+    next_sequences: BTreeMap<(ProducerEpoch, PartitionIndex), i32>,
+}
+
+impl ProducerState {
+    fn new(id: ProducerId, next_epoch: ProducerEpoch) -> ProducerState {
+        ProducerState { id, next_epoch, epochs: BTreeMap::new(), next_sequences: BTreeMap::new() }
+    }
+
+    /// Returns `None` once the epochs are used up.
+    fn epoch_for(&mut self, topic: &TopicKey) -> Option<ProducerEpoch> {
+        if !self.epochs.contains_key(topic) {
+            self.epochs.insert(topic.clone(), Some(self.next_epoch).filter(|it| *it < ProducerEpoch::MAX)?);
+            self.next_epoch += 1;
+        }
+        self.epochs.get(topic).copied()
+    }
 }
 
 /// A borrowed producer id.
@@ -87,11 +105,7 @@ pub struct ProducerLease<'a> {
 
 impl ProducerLease<'_> {
     fn bump_epoch(&mut self) {
-        self.state = self
-            .state
-            .take()
-            .filter(|it| it.epoch < ProducerEpoch::MAX - 1)
-            .map(|it| ProducerState { epoch: it.epoch + 1, next_sequences: BTreeMap::new(), ..it });
+        self.state = self.state.take().map(|it| ProducerState::new(it.id, it.next_epoch));
     }
 }
 
@@ -119,6 +133,8 @@ struct PartitionQueue {
 struct Write<'a> {
     client: &'a ProxyClient,
     route: Arc<TopicRoute>,
+    /// It does not follow the route to a recreated topic, so that a retry sends the same batch.
+    topic: TopicKey,
     records: &'a [ProxyRecord],
     lease: ProducerLease<'a>,
     queues: BTreeMap<PartitionIndex, PartitionQueue>,
@@ -148,6 +164,7 @@ impl ProxyClient {
         let (outcomes, deadline) = (vec![None; records.len()], Instant::now() + limit);
         let mut write = Write {
             client: self,
+            topic: (Arc::clone(&route.name), route.id),
             route,
             records,
             lease,
@@ -179,26 +196,27 @@ impl ProxyClient {
 impl Write<'_> {
     /// Sends one batch of each partition, to all leaders at once.
     async fn send_round(&mut self, deadline: Instant) {
-        if self.lease.state.is_none() {
+        let epoch = loop {
+            if let Some(epoch) = self.lease.state.as_mut().and_then(|it| it.epoch_for(&self.topic)) {
+                break epoch;
+            }
             match in_time(deadline, Box::pin(try_new_identity(&self.client.admin))).await {
-                Ok((id, epoch)) => {
-                    self.lease.state = Some(ProducerState { id, epoch, next_sequences: BTreeMap::new() })
-                }
+                Ok((id, epoch)) => self.lease.state = Some(ProducerState::new(id, epoch)),
                 Err(error) => {
                     return Vec::from_iter(self.queues.keys().copied())
                         .into_iter()
                         .for_each(|it| self.fail(it, error.clone()));
                 }
             }
-        }
+        };
         let (client, route, mut calls) = (self.client, Arc::clone(&self.route), Vec::new());
-        for (leader, batches) in route.by_leader(self.build_batches()) {
+        for (leader, batches) in route.by_leader(self.build_batches(epoch)) {
             calls.push(produce(client, &route, leader, batches, deadline));
         }
         let mut needs_new_epoch = false;
         for (partition, result) in join_all(calls).await.into_iter().flatten() {
             match result {
-                Ok(response) => needs_new_epoch |= self.complete(partition, &response),
+                Ok(response) => needs_new_epoch |= self.complete((epoch, partition), &response),
                 Err(error) => self.fail(partition, error),
             }
         }
@@ -208,14 +226,12 @@ impl Write<'_> {
         }
     }
 
-    fn build_batches(&mut self) -> Vec<(PartitionIndex, Bytes)> {
+    fn build_batches(&mut self, epoch: ProducerEpoch) -> Vec<(PartitionIndex, Bytes)> {
         let producer = self.lease.state.as_ref().expect("the round has a producer id");
         let batches = self.queues.iter_mut().map(|(&partition, queue)| {
             let (bytes, _) = queue.batch.get_or_insert_with(|| {
-                let sequence =
-                    producer.next_sequences.get(&self.route.partition(partition)).copied().unwrap_or(0);
-                let (mut batch, mut count) =
-                    (BatchBuilder::new(0).producer(producer.id, producer.epoch, sequence), 0);
+                let sequence = producer.next_sequences.get(&(epoch, partition)).copied().unwrap_or(0);
+                let (mut batch, mut count) = (BatchBuilder::new(0).producer(producer.id, epoch, sequence), 0);
                 for record in queue.indexes.iter().map(|index| &self.records[*index]) {
                     if count > 0 && batch.bytes() + record.size() > self.batch_bytes {
                         break;
@@ -239,7 +255,11 @@ impl Write<'_> {
 
     /// Returns true if the producer needs a new epoch: the leader does not accept its sequence, as after an unclean election, or other
     /// records would get a sequence that an earlier attempt may have written.
-    fn complete(&mut self, partition: PartitionIndex, response: &PartitionProduceResponse) -> bool {
+    fn complete(
+        &mut self,
+        (epoch, partition): (ProducerEpoch, PartitionIndex),
+        response: &PartitionProduceResponse,
+    ) -> bool {
         let queue = self.queues.get_mut(&partition).expect("the partition was in this round");
         let (bytes, count) = queue.batch.as_ref().map(|it| (it.0.len(), it.1)).expect("its batch was sent");
         let name = || self.route.partition(partition);
@@ -253,7 +273,7 @@ impl Write<'_> {
                     }));
                 }
                 let producer = self.lease.state.as_mut().expect("the round has a producer id");
-                let sequence = producer.next_sequences.entry(name()).or_insert(0);
+                let sequence = producer.next_sequences.entry((epoch, partition)).or_insert(0);
                 *sequence = sequence.wrapping_add(count as i32) & i32::MAX;
             }
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if count > 1 => {
@@ -385,19 +405,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sequence_in_doubt_is_never_used_again() {
-        let ids = ProducerIds::default();
-        let return_state = |epoch, is_in_doubt| {
-            let next_sequences = BTreeMap::from([(TopicPartition::new("t", 0), 5)]);
-            drop(ProducerLease {
-                ids: &ids,
-                state: Some(ProducerState { id: 1, epoch, next_sequences }),
-                is_in_doubt,
-            });
-            ids.0.lock().pop().map(|it| (it.epoch, it.next_sequences.len()))
+    fn an_epoch_serves_one_name_and_id_until_a_sequence_is_in_doubt() {
+        let ids = ProducerIds(Mutex::new(vec![ProducerState::new(1, ProducerEpoch::MAX - 4)]));
+        let epoch = |name: &str, id, is_in_doubt| {
+            let mut lease = ids.lease(1);
+            lease.is_in_doubt = is_in_doubt;
+            let epoch =
+                lease.state.as_mut()?.epoch_for(&(name.into(), TopicId(uuid::Uuid::from_u128(id))))?;
+            Some(ProducerEpoch::MAX - epoch)
         };
-        assert_eq!(return_state(0, false), Some((0, 1)));
-        assert_eq!(return_state(0, true), Some((1, 0)));
-        assert_eq!(return_state(ProducerEpoch::MAX - 1, true), None);
+        assert_eq!([epoch("a", 1, false), epoch("b", 1, false), epoch("a", 2, false)], [4, 3, 2].map(Some));
+        assert_eq!(
+            [epoch("a", 1, true), epoch("a", 1, false), epoch("b", 1, false)],
+            [Some(4), Some(1), None]
+        );
+        assert!(ids.lease(2).state.is_none());
     }
 }

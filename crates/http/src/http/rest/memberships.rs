@@ -18,6 +18,8 @@ use super::limits::Quota;
 use super::render::SchemaOutage;
 use crate::admin::AdminError;
 use crate::admin::proxy::Membership;
+use crate::config::property::Value;
+use crate::metadata::ConfigResource;
 use crate::types::{ErrorCode, NodeId};
 
 const MEMBERSHIPS_MAX: usize = 1000;
@@ -45,7 +47,7 @@ enum Status {
 
 pub(super) struct Member {
     status: watch::Sender<Status>,
-    /// The requests in progress, and when the last one ended.
+    /// The requests in progress, and when the member may leave if there are none.
     uses: Mutex<(usize, Instant)>,
     /// When each leader last checked its state of the group.
     checked_at: Mutex<BTreeMap<NodeId, Instant>>,
@@ -60,7 +62,7 @@ pub(super) struct MemberUse(pub(super) Arc<Member>);
 impl Drop for MemberUse {
     fn drop(&mut self) {
         let mut uses = self.0.uses.lock();
-        *uses = (uses.0 - 1, Instant::now());
+        *uses = (uses.0 - 1, uses.1.max(Instant::now() + IDLE_TIME_MAX));
     }
 }
 
@@ -71,6 +73,17 @@ impl Member {
 
     pub(super) fn note_check(&self, leader: NodeId) {
         self.checked_at.lock().insert(leader, Instant::now());
+    }
+}
+
+/// Keeps the broker a member while a lock lasts that begins now: a worker sends no request during its job.
+pub(super) fn stay_for_lock(call: &Call, group: &str, topic: &str) {
+    let key = (Arc::clone(call.user.principal.text()), group.into(), topic.into());
+    let (Ok(member), broker) = (find_or_start(call, key), &call.server.backend.broker) else { return };
+    let own = broker.image().configs().props(&ConfigResource::group(group));
+    if let Value::Number(ms) = broker.layers.load().group_value(&own, "share.record.lock.duration.ms") {
+        let mut uses = member.0.uses.lock();
+        uses.1 = uses.1.max(Instant::now() + Duration::from_millis(ms.unsigned_abs()));
     }
 }
 
@@ -147,15 +160,15 @@ async fn run(server: Arc<RestServer>, key: MemberKey, member: Arc<Member>, mut m
                 break;
             }
         }
-        let (next_heartbeat, (_, last_use)) = (Instant::now() + interval, *member.uses.lock());
-        let wake_at = Some(last_use + IDLE_TIME_MAX)
+        let (next_heartbeat, (_, leave_at)) = (Instant::now() + interval, *member.uses.lock());
+        let wake_at = Some(leave_at)
             .filter(|at| *at > Instant::now())
             .map_or(next_heartbeat, |at| at.min(next_heartbeat));
         draining.run_until_cancelled(sleep_until(wake_at)).await;
         // A request finds the member under the same lock.
         let mut members = server.memberships.0.lock();
-        let (requests, last_use) = *member.uses.lock();
-        if draining.is_cancelled() || (requests == 0 && last_use.elapsed() >= IDLE_TIME_MAX) {
+        let (requests, leave_at) = *member.uses.lock();
+        if draining.is_cancelled() || (requests == 0 && Instant::now() >= leave_at) {
             members.remove(&key);
             break;
         }

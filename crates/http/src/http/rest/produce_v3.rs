@@ -402,6 +402,12 @@ impl RecordStream {
                 format!("The stream has sent no record for {} s", STREAM_IDLE_MAX.as_secs()),
             ));
         }
+        // The objects in an array would pass for a stream, whose status is 200 although each of them fails.
+        if self.rest.trim_ascii().starts_with(b"[") {
+            return Err(RestError::bad_request(
+                "Expected a JSON object, or several without an array around them",
+            ));
+        }
         let (first, mut objects) = (Some(std::mem::take(&mut self.rest)), ObjectEnds::default());
         let is_enough = &mut |bytes: &[u8]| objects.scan(bytes);
         let read = request_body::read_until(

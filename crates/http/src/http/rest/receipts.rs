@@ -98,6 +98,9 @@ pub(super) async fn settle(
     }
     let mut failures = BTreeMap::new();
     failures.extend(join_all(settling).await.into_iter().flatten());
+    if settlement == Settlement::Renew && parsed.iter().any(|it| !failures.contains_key(it)) {
+        super::memberships::stay_for_lock(&call, &input.group, &input.topic);
+    }
     let mut out = b"{\"results\":[".to_vec();
     for (index, (receipt, key)) in receipts.iter().zip(&parsed).enumerate() {
         json::put(&mut out, if index == 0 { "{\"receipt\":" } else { ",{\"receipt\":" });

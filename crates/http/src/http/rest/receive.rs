@@ -64,7 +64,10 @@ pub(super) async fn receive(call: Call, input: &Input<'_>) -> Result<Response, R
         (Backoff::new(Duration::from_millis(2), Duration::from_millis(500)), None, None);
     loop {
         let (is_complete, failure) = match Box::pin(receiver.sweep(woken_by)).await {
-            Ok(Sweep::Received(response)) => return Ok(response),
+            Ok(Sweep::Received(response)) => {
+                memberships::stay_for_lock(&call, &input.group, &input.topic);
+                return Ok(response);
+            }
             Ok(Sweep::Advanced) if began.elapsed() < REQUEST_TIMEOUT.max(timeout) && !call.must_end() => {
                 continue;
             }

@@ -39,7 +39,8 @@ pub(super) enum Route {
     Settle(Settlement),
 }
 
-const FORMAT: &[&str] = &["format"];
+/// Strimzi's `async` asks for a response before the write is acknowledged, and is ignored.
+const PRODUCE: &[&str] = &["async", "format"];
 const STREAM: &[&str] = &["format", "isolation", "last_event_id", "offset"];
 const RECEIPT: &[&str] = &["receipt"];
 
@@ -47,14 +48,14 @@ const RECEIPT: &[&str] = &["receipt"];
 const ROUTES: &[(&str, &str, Route, &[&str])] = {
     use metadata::Subject;
     &[
-        ("POST", "/topics/{topic}", Route::Produce, FORMAT),
+        ("POST", "/topics/{topic}", Route::Produce, PRODUCE),
         (
             "POST",
             "/topics/{topic}/raw",
             Route::ProduceRaw,
             &["copy_header", "header", "key", "key_header", "partition", "schema"],
         ),
-        ("POST", "/topics/{topic}/partitions/{partition}", Route::Produce, FORMAT),
+        ("POST", "/topics/{topic}/partitions/{partition}", Route::Produce, PRODUCE),
         ("POST", "/v3/clusters/{cluster}/topics/{topic}/records", Route::ProduceV3, &[]),
         ("POST", "/v3/clusters/{cluster}/topics/{topic}/records:batch", Route::ProduceV3Batch, &[]),
         ("POST", "/queues/{group}/{topic}/receive", Route::Receive, &["format", "max_records", "timeout"]),
