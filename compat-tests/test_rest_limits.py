@@ -176,17 +176,22 @@ def test_a_stream_has_at_most_1000_partitions(rest, topic):
 
 
 @pytest.mark.long
-def test_the_share_group_memberships_are_limited(rest, topic):
-    events = topic()
-    with ThreadPoolExecutor(8) as pool:
-        def exceed():
-            # The first joins are slow, and a member leaves after 10 s.
-            statuses = list(pool.map(lambda it: rest.receive(f"group-{it}/{events}").status, range(1100)))
-            return 503 in statuses and statuses
-
-        statuses = until("the limit is reached", exceed, 300)
-    assert set(statuses) == {200, 503} and statuses.count(200) >= 990
-    until("the idle members leave", lambda: rest.receive(f"another/{events}").status == 200)
+def test_the_share_group_memberships_are_limited(new_broker):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    node = new_broker("rest-members", FAST_QUEUES, start=False)
+    enable_http(node)
+    enable_rest(node)
+    node.start()
+    create_coordinator_topics(node)
+    create_topics(node, "jobs")
+    rest = Rest(node)
+    with contextlib.ExitStack() as workers:
+        for it in range(1000):
+            workers.enter_context(rest.send("POST", f"/queues/group-{it}/jobs/receive?timeout=30000", {"Content-Length": "0"}))
+        until_waiting(node, 1000)
+        rejected = rest.receive("another/jobs")
+        assert error_code(rejected) == 503 and "limit of 1000 queues" in rejected.text
+    until("the idle members leave", lambda: rest.receive("another/jobs").status == 200)
 
 
 @pytest.mark.long
