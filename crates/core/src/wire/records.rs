@@ -478,6 +478,13 @@ impl BatchBuilder {
         }
     }
 
+    /// Reserves memory for records of this size.
+    #[doc(hidden)]
+    pub fn with_capacity(mut self, bytes: usize) -> Self {
+        self.out.reserve_exact(bytes);
+        self
+    }
+
     /// Compresses the records when the batch is finished.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;

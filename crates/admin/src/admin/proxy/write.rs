@@ -231,22 +231,28 @@ impl Write<'_> {
         let batches = self.queues.iter_mut().map(|(&partition, queue)| {
             let (bytes, _) = queue.batch.get_or_insert_with(|| {
                 let sequence = producer.next_sequences.get(&(epoch, partition)).copied().unwrap_or(0);
-                let (mut batch, mut count) = (BatchBuilder::new(0).producer(producer.id, epoch, sequence), 0);
-                for record in queue.indexes.iter().map(|index| &self.records[*index]) {
-                    if count > 0 && batch.bytes() + record.size() > self.batch_bytes {
-                        break;
-                    }
+                let (records, mut bytes) = (queue.indexes.iter().map(|index| &self.records[*index]), 0);
+                let fitting = records.clone().map(ProxyRecord::size).take_while(|size| {
+                    bytes += size;
+                    bytes <= self.batch_bytes
+                });
+                let count = fitting.count().max(1);
+                let mut batch = BatchBuilder::new(0).with_capacity(bytes.min(self.batch_bytes)).producer(
+                    producer.id,
+                    epoch,
+                    sequence,
+                );
+                for (delta, record) in (0..).zip(records.take(count)) {
                     let headers = record.headers.iter().map(|(key, value)| (&**key, value.as_deref()));
                     batch.append_at(
-                        count,
+                        delta,
                         record.timestamp,
                         record.key.as_deref(),
                         record.value.as_deref(),
                         headers,
                     );
-                    count += 1;
                 }
-                (batch.finish().into(), count as usize)
+                (batch.finish().into(), count)
             });
             (partition, bytes.clone())
         });

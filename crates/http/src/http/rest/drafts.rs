@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::call::{Call, REQUEST_TIMEOUT, RequestMemory, check_partition};
 use super::error::RestError;
-use super::formats::Format;
+use super::formats::{Format, Source};
 use super::json::{self, Items};
 use super::limits::Quota;
 use super::schemas::{self, Encoding};
@@ -85,7 +85,7 @@ pub(super) struct Outcomes {
 
 /// Parses the array of a record's headers, whose keys are in the member `key_name`.
 pub(super) fn parse_headers(
-    body: &Bytes,
+    body: &Source<'_>,
     json: Option<&str>,
     key_name: &str,
 ) -> Result<Vec<(Bytes, Option<Bytes>)>, RestError> {
@@ -138,13 +138,14 @@ impl Drafts {
                 Box::pin(self.encode(call, &client.admin, topic, memory, is_checked_together)).await?;
         }
         self.assign_partitions(call, &route);
-        let (mut records, mut rejections) = (Vec::with_capacity(self.records.len()), Vec::new());
-        for (index, record) in self.records.into_iter().enumerate() {
-            match record {
-                Ok(record) => records.push(record),
-                Err(error) if is_checked_together => return Err(error),
-                Err(error) => rejections.push((index, error)),
-            }
+        let mut rejections = Vec::new();
+        let valid = |(index, draft): (usize, Result<_, _>)| {
+            draft.map_err(|error| rejections.push((index, error))).ok()
+        };
+        // This reuses the drafts' memory.
+        let records: Vec<ProxyRecord> = self.records.into_iter().enumerate().filter_map(valid).collect();
+        if is_checked_together && !rejections.is_empty() {
+            return Err(rejections.swap_remove(0).1);
         }
         let lowest_id = call.server.backend.broker.metadata.load().lowest_usable_producer_id();
         let written = client

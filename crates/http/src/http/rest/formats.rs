@@ -1,11 +1,12 @@
 //! The formats of keys and values, and the media types that name them.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::error::RestError;
 use super::json;
@@ -31,6 +32,20 @@ const NAMES: [(&str, Format); 6] = [
     ("protobuf", Format::Protobuf),
     ("jsonschema", Format::JsonSchema),
 ];
+
+const DECODED_CHUNK_BYTES: usize = 16 << 10;
+
+/// A request's body, and the buffer that its decoded base64 values share.
+pub(super) struct Source<'a> {
+    bytes: &'a Bytes,
+    decoded: RefCell<BytesMut>,
+}
+
+impl Source<'_> {
+    pub(super) fn new(bytes: &Bytes) -> Source<'_> {
+        Source { bytes, decoded: RefCell::default() }
+    }
+}
 
 impl Format {
     pub(super) fn from_name(name: &str) -> Option<Format> {
@@ -99,9 +114,9 @@ impl Format {
 
     /// The bytes that the member `name` stands for. `json` is a part of `body`, which the result may share. A format with a schema keeps
     /// the JSON, which is encoded once the schema is known.
-    pub(super) fn to_bytes(self, body: &Bytes, json: &str, name: &str) -> Result<Bytes, RestError> {
+    pub(super) fn to_bytes(self, body: &Source<'_>, json: &str, name: &str) -> Result<Bytes, RestError> {
         let shared = |text: Cow<'_, str>| match text {
-            Cow::Borrowed(part) => body.slice_ref(part.as_bytes()),
+            Cow::Borrowed(part) => body.bytes.slice_ref(part.as_bytes()),
             Cow::Owned(text) => text.into(),
         };
         match self {
@@ -113,7 +128,12 @@ impl Format {
                 };
                 let text = json::string(json, name).map_err(|_| invalid())?;
                 let engine = if text.len() % 4 == 0 { &STANDARD } else { &STANDARD_NO_PAD };
-                engine.decode(&*text).map(Bytes::from).map_err(|_| invalid())
+                let (mut decoded, bytes_max) = (body.decoded.borrow_mut(), text.len().div_ceil(4) * 3);
+                if decoded.len() < bytes_max {
+                    *decoded = BytesMut::zeroed(bytes_max.max(body.bytes.len().min(DECODED_CHUNK_BYTES)));
+                }
+                let length = engine.decode_slice(&*text, &mut decoded[..bytes_max]).map_err(|_| invalid())?;
+                Ok(decoded.split_to(length).freeze())
             }
             Format::Text => json::string(json, name).map(shared),
             Format::Json | Format::JsonSchema => Ok(shared(json::compact(json, name == "key"))),

@@ -13,7 +13,7 @@ use super::drafts::{
     parse_headers, part_of,
 };
 use super::error::RestError;
-use super::formats::Format;
+use super::formats::{Format, Source};
 use super::json::{self, Items};
 use super::limits::Quota;
 use super::routes::Input;
@@ -123,15 +123,16 @@ fn parse(
     path_partition: Option<PartitionIndex>,
     now: Ms,
 ) -> Result<Drafts, RestError> {
-    let mut drafts = Drafts::default();
+    let (shared, mut drafts) = (&Source::new(body), Drafts::default());
+    drafts.records.reserve(body.len().min(64 << 10) / 128);
     let take = &mut |[value, key, partition, timestamp, headers]: json::Members<'_, 5>| {
-        let part = |json: Option<&str>, name| json.map(|it| format.to_bytes(body, it, name)).transpose();
+        let part = |json: Option<&str>, name| json.map(|it| format.to_bytes(shared, it, name)).transpose();
         drafts.records.push(Ok(ProxyRecord {
             partition: path_partition.or(json::integer(partition, "partition")?).unwrap_or(ANY_PARTITION),
             timestamp: json::integer(timestamp, "timestamp")?.unwrap_or(now),
             key: part(key, "key")?,
             value: part(value, "value")?,
-            headers: parse_headers(body, headers, "key")?,
+            headers: parse_headers(shared, headers, "key")?,
         }));
         Ok(())
     };

@@ -21,7 +21,7 @@ use super::drafts::{
     parse_headers,
 };
 use super::error::RestError;
-use super::formats::Format;
+use super::formats::{Format, Source};
 use super::json::{self, Items, Members};
 use super::limits::{Quota, WaitingSlot};
 use super::produce::schema_text;
@@ -55,7 +55,7 @@ struct Parsed {
 }
 
 impl Parsed {
-    fn push(&mut self, body: &Bytes, members: Result<Members<'_, 5>, RestError>, now: Ms) {
+    fn push(&mut self, body: &Source<'_>, members: Result<Members<'_, 5>, RestError>, now: Ms) {
         let mut kinds = [None; 2];
         let record = members.and_then(|[value, key, partition, timestamp, headers]| {
             let mut record = ProxyRecord {
@@ -77,7 +77,7 @@ impl Parsed {
 
     fn part(
         &mut self,
-        body: &Bytes,
+        body: &Source<'_>,
         json: Option<&str>,
         part: RecordPart,
     ) -> Result<Option<(PartKind, Bytes)>, RestError> {
@@ -130,12 +130,13 @@ impl Parsed {
     /// Parses a sequence of JSON objects. One that is not valid JSON is the last, because the next one cannot be found.
     fn of_objects(body: &Bytes, now: Ms) -> Result<Parsed, RestError> {
         let mut parsed = Parsed::default();
+        let source = &Source::new(body);
         for object in serde_json::Deserializer::from_str(json::text(body)?).into_iter::<&RawValue>() {
             if parsed.kinds.len() == RECORDS_MAX {
                 return Err(json::too_many("records", RECORDS_MAX));
             }
             parsed.push(
-                body,
+                source,
                 object
                     .map_err(|it| json::invalid(&it))
                     .and_then(|it| json::members(it.get(), &RECORD_FIELDS)),
@@ -146,6 +147,7 @@ impl Parsed {
     }
 
     fn of_batch(body: &Bytes, now: Ms) -> Result<Parsed, RestError> {
+        let source = &Source::new(body);
         let (mut parsed, mut ids) = (Parsed::default(), BTreeSet::new());
         let take = &mut |[id, record @ ..]: Members<'_, 6>| {
             let id = id.map(|it| json::string(it, "id")).transpose()?.unwrap_or_default().into_owned();
@@ -155,7 +157,7 @@ impl Parsed {
                     format!("Each entry needs another id of 1 to {ID_BYTES_MAX} bytes"),
                 ));
             }
-            parsed.push(body, Ok(record), now);
+            parsed.push(source, Ok(record), now);
             parsed.ids.push(id);
             Ok(())
         };
