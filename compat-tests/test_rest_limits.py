@@ -6,7 +6,6 @@ import resource
 import select
 import socket
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
