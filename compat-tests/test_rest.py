@@ -234,6 +234,12 @@ def test_a_v3_stream_returns_results_while_it_is_being_sent(rest, topic):
     assert rest.values(events) == ["0", "1", "2"]
 
 
+def test_a_v3_tombstone_is_validated_like_a_value(rest, topic):
+    events = topic()
+    for fields in [{"subject_name_strategy": 1}, {"subject_name_strategy": "topic"}, {"subject": []}, {"schema_id": {}}, {"schema_version": -1}]:
+        assert error_code(rest.post(v3(events), {"value": {"data": None, **fields}})) == 400, fields
+
+
 def test_a_chunked_array_is_no_v3_stream(rest, topic):
     body = json.dumps([{"value": text("a")}]).encode()
     with rest.send("POST", v3(topic()), {"Transfer-Encoding": "chunked"}, b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)) as connection:
@@ -381,8 +387,8 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(broker, rest, to
     cli(broker, f"configs set --group {events} share.auto.offset.reset=earliest")
     ok(rest.produce(events, [{"value": ITEM}] * 100, "avro", value_schema=ITEMS["avro"][1]))
     # A stream of an existing topic does not end, and a long poll would only cost time.
-    existing = f'"path.topic" = "{events}"\n"path.group" = "{events}"\n"path.partition" = 0\n"query.timeout" = 0\n'
-    (tmp_path / "schemathesis.toml").write_text("[parameters]\n" + existing * (names == "existing"))
+    existing = f'"path.topic" = "{events}"\n"path.group" = "{events}"\n"path.partition" = 0\n'
+    (tmp_path / "schemathesis.toml").write_text('[parameters]\n"query.timeout" = 0\n' + existing * (names == "existing"))
     command = [sys.executable, "-m", "schemathesis.cli", "run", f"{rest.url}/openapi.json", "--seed", str(seeds.from_label("schemathesis")),
                "--max-examples", "30", "--generation-database", "none", "--suppress-health-check", "all", "--no-color",
                # The document cannot express what depends on a format, a schema or the log, so a request that it allows may get 400, 416 or 422.

@@ -87,8 +87,11 @@ impl Parsed {
         let [data, kind, subject, strategy, id, version, text] =
             json::members(json, &names).map_err(|it| it.at(format_args!("{}", part.name())))?;
         let format = kind.map(parse_type).transpose()?;
-        let Some(data) = data else { return Ok(None) };
         let names_schema = [subject, strategy, id, version, text].iter().any(Option::is_some);
+        let (id, version) = (json::integer(id, "schema_id")?, json::integer(version, "schema_version")?);
+        let subject = subject.map(|it| json::string(it, "subject")).transpose()?;
+        let strategy = strategy.map(parse_strategy).transpose()?;
+        let Some(data) = data else { return Ok(None) };
         let plain = format
             .or((!names_schema && data.starts_with('"')).then_some(Format::Binary))
             .filter(|it| !it.has_schema());
@@ -98,8 +101,7 @@ impl Parsed {
             }
             return Ok(Some((PartKind::Plain(format), format.to_bytes(body, data, part.name())?)));
         }
-        let source = match (json::integer(id, "schema_id")?, json::integer(version, "schema_version")?, text)
-        {
+        let source = match (id, version, text) {
             (Some(id), None, None) => SchemaSource::Id(id),
             (None, version, None) => SchemaSource::Version(version),
             (None, None, Some(text)) if format.is_some() => SchemaSource::Text(schema_text(text)?),
@@ -109,14 +111,10 @@ impl Parsed {
                 ));
             }
         };
-        let subject = match (
-            subject,
-            strategy.map(|it| json::string(it, "subject_name_strategy")).transpose()?.as_deref(),
-        ) {
-            (Some(name), None) => SubjectName::Given(json::string(name, "subject")?.into_owned()),
-            (None, None | Some("TOPIC_NAME")) => SubjectName::Topic,
-            (None, Some("RECORD_NAME")) if id.or(text).is_some() => SubjectName::Record,
-            (None, Some("TOPIC_RECORD_NAME")) if id.or(text).is_some() => SubjectName::TopicRecord,
+        let subject = match (subject, strategy) {
+            (Some(name), None) => SubjectName::Given(name.into_owned()),
+            (None, None | Some(SubjectName::Topic)) => SubjectName::Topic,
+            (None, Some(by_record)) if id.is_some() || text.is_some() => by_record,
             _ => {
                 let why = "Give either subject or subject_name_strategy: TOPIC_NAME, or with schema or schema_id also RECORD_NAME or TOPIC_RECORD_NAME";
                 return Err(RestError::bad_request(why));
@@ -197,6 +195,17 @@ impl Parsed {
                 .collect()
         };
         call.compute(bytes, describe).await
+    }
+}
+
+fn parse_strategy(json: &str) -> Result<SubjectName, RestError> {
+    match &*json::string(json, "subject_name_strategy")? {
+        "TOPIC_NAME" => Ok(SubjectName::Topic),
+        "RECORD_NAME" => Ok(SubjectName::Record),
+        "TOPIC_RECORD_NAME" => Ok(SubjectName::TopicRecord),
+        _ => Err(RestError::bad_request(
+            "Invalid subject_name_strategy: use TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME",
+        )),
     }
 }
 
