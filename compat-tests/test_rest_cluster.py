@@ -259,6 +259,29 @@ def test_an_outage_of_the_registry_costs_only_the_first_job_an_attempt(ends):
     assert Site(cluster.node(1)).json("groups describe jobs")["groups"][0]["queue"]["waiting"] >= 4
 
 
+@pytest.mark.long
+def test_an_outage_of_the_share_coordinator_is_not_an_empty_queue(ends):
+    cluster = ends(Cluster("rest-coordinator", nodes=2, controllers=1, properties=FAST_QUEUES))
+    enable_rest(*cluster.nodes)
+    cluster.start()
+    for topic, replica in [("__consumer_offsets", 1), ("__share_group_state", 2), ("jobs", 1)]:
+        create_topics(cluster, topic, assignment=[[replica]])
+    Site(cluster).run("configs set --group jobs share.auto.offset.reset=earliest")
+    rest = Rest(cluster.node(1))
+    rest.write("jobs", "first", "second")
+    assert deliveries(ok(rest.receive("jobs/jobs", timeout=30_000))["records"]) == [("first", 1)]
+    cluster.node(2).kill()
+    cluster.node(1).kill()
+    cluster.node(1).start()
+    until("the error names the coordinator", lambda: "share coordinator" in failure_of_receive(rest))
+
+
+def failure_of_receive(rest):
+    response = rest.receive("jobs/jobs", timeout=1000)
+    assert error_code(response) and response.status >= 500
+    return response.json()["message"]
+
+
 def test_a_consumer_group_is_no_queue(cluster, nodes, name):
     create(cluster, name)
     with contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": name, "group.protocol": "consumer"})) as consumer:

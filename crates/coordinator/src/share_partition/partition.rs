@@ -175,6 +175,12 @@ impl SharePartition {
         self.inner.lock().load_error
     }
 
+    /// True while no record can be acquired until the share coordinator responds.
+    pub fn awaits_coordinator(&self) -> bool {
+        let inner = self.inner.lock();
+        matches!(inner.phase, Phase::Loading) || inner.check != StateCheck::Passed
+    }
+
     /// The monotonic clock.
     pub(super) fn now(&self) -> Ms {
         self.began.elapsed().as_millis() as Ms

@@ -41,7 +41,7 @@ pub struct QueueTarget<'a> {
 pub struct Acquired {
     pub deliveries: Vec<Delivery>,
     pub lock_timeout_ms: i32,
-    /// False if the leader has skipped a partition, which was loading, locked by another fetch, or at its limit of record locks.
+    /// False if the leader has skipped a partition, which was locked by another fetch, or at its limit of record locks.
     pub is_complete: bool,
     /// The error of a partition. Others may have delivered.
     pub error: Option<AdminError>,
@@ -70,7 +70,9 @@ impl ProxyClient {
         let mut acquired = Acquired { deliveries: Vec::new(), lock_timeout_ms, is_complete, error: None };
         for data in results {
             let partition = target.route.partition(data.partition_index);
-            acquired.error = acquired.error.or(check_partition(&partition, data.error_code, None).err());
+            let detail = (data.error_code == ErrorCode::CoordinatorLoadInProgress.code())
+                .then_some("the leader is waiting for the share coordinator. Check `ottla explain group`");
+            acquired.error = acquired.error.or(check_partition(&partition, data.error_code, detail).err());
             if !data.acquired_records.is_empty() {
                 let (name, records) = ((partition, target.route.id), data.records.unwrap_or_default());
                 acquired.deliveries.push(Delivery::new(

@@ -193,6 +193,8 @@ struct Pass<'a> {
     mode: Mode,
     bytes_max: u32,
     min_bytes: i64,
+    /// The REST API must not take a share coordinator that is down for an empty queue.
+    reports_loading: bool,
     /// Where it waits.
     shares: BTreeMap<TopicIdPartition, Arc<SharePartition>>,
 }
@@ -224,6 +226,7 @@ impl<'a> Pass<'a> {
             mode,
             bytes_max,
             min_bytes: i64::from(request.min_bytes).min(i64::from(cx.fetch_quota_bytes_max())),
+            reports_loading: request.max_records > 0 && sessionless::applies(cx, request.share_session_epoch),
             shares: BTreeMap::new(),
         }
     }
@@ -276,6 +279,9 @@ impl<'a> Pass<'a> {
                 }
             }
             match share.look(per_partition, waiter) {
+                Found::Busy if self.reports_loading && share.awaits_coordinator() => {
+                    answers.push(PartitionAnswer::failed((topic, index), ErrorCode::CoordinatorLoadInProgress));
+                }
                 Found::Busy => {}
                 Found::Nothing => looked_at.push((topic, index)),
                 Found::Failed(error) => {

@@ -26,7 +26,7 @@ use crate::types::{Backoff, NodeId, PartitionIndex};
 
 /// The first request to a cluster waits for the internal topics.
 const JOIN_TIME: Duration = Duration::from_secs(10);
-/// Even without a timeout, a request waits this long for a leader that is loading the group's state. Its response is empty meanwhile.
+/// Even without a timeout, a request retries this long on a partition that is busy or fails, as it does while the group's state loads.
 const LOAD_TIME: Duration = Duration::from_secs(2);
 
 /// What asking the leaders has brought.
@@ -59,7 +59,7 @@ pub(super) async fn receive(call: Call, input: &Input<'_>) -> Result<Response, R
         Box::pin(memberships::join(&call, &group, &route.name, began + timeout.max(JOIN_TIME))).await?;
     let mut receiver =
         Receiver { call: &call, group, route, member: &member.0, format, records_max, lock_timeout_ms: 0 };
-    let (deadline, loaded_by) = (began + timeout, Instant::now() + LOAD_TIME);
+    let (deadline, loaded_by, mut failing_since) = (began + timeout, Instant::now() + LOAD_TIME, None);
     let (mut backoff, mut slot, mut woken_by) =
         (Backoff::new(Duration::from_millis(2), Duration::from_millis(500)), None, None);
     loop {
@@ -79,7 +79,9 @@ pub(super) async fn receive(call: Call, input: &Input<'_>) -> Result<Response, R
             Err(error) if error.is_retriable() && error.status() != 429 => (false, Some(error)),
             Err(error) => return Err(error),
         };
-        let deadline = if is_complete { deadline } else { deadline.max(loaded_by) };
+        failing_since = failure.as_ref().and(failing_since.or(Some(Instant::now().min(deadline))));
+        let retry_until = failing_since.map_or(loaded_by, |since| loaded_by.max(since + LOAD_TIME));
+        let deadline = if is_complete { deadline } else { deadline.max(retry_until) };
         if Instant::now() < deadline && call.server.drain.begun.is_given() {
             // An empty response would tell the worker that the queue was empty for its whole timeout.
             return Err(RestError::unavailable("The broker is stopping"));
