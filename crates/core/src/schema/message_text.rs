@@ -39,6 +39,16 @@ pub const SHARE_STATE_MISSING: &str = "The share coordinator has no state for th
 /// Distinguishes the topic policy from other causes of POLICY_VIOLATION, for which the responses have no field.
 pub const POLICY_VERDICT: &str = "would violate the topic policy: ";
 
+/// The lock holder for a worker of the REST API, whose member id is padded with underscores to `width`. A holder has no field for its user.
+pub fn http_holder(member: &str, width: usize, principal: &dyn std::fmt::Display) -> String {
+    format!("{member:_<width$} of {principal} over HTTP")
+}
+
+/// The principal of an [`http_holder`].
+pub fn http_holder_principal(holder: &str) -> Option<&str> {
+    Some(holder.strip_suffix(" over HTTP")?.split_once("_ of ")?.1)
+}
+
 pub fn is_policy_verdict(message: &str) -> bool {
     message.contains(POLICY_VERDICT)
 }

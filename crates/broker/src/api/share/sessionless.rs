@@ -6,6 +6,7 @@ use super::MEMBER_ID_UNITS_MAX;
 use super::acks::Acks;
 use crate::api::RequestContext;
 use crate::coordinator::share::ShareKey;
+use crate::schema::message_text::http_holder;
 use crate::schema::sessionless_share::{SESSIONLESS_EPOCH, SESSIONLESS_JOIN_EPOCH};
 use crate::share_partition::session::{INITIAL_EPOCH, SessionKey};
 use crate::types::ErrorCode;
@@ -16,7 +17,7 @@ pub(super) fn applies(cx: &RequestContext, epoch: i32) -> bool {
 
 /// The name under which the records are locked. It is longer than any member id, so a share consumer cannot claim it.
 pub(super) fn holder(cx: &RequestContext, member: &str) -> Arc<str> {
-    format!("{member:_<MEMBER_ID_UNITS_MAX$} of {} over HTTP", cx.principal()).into()
+    http_holder(member, MEMBER_ID_UNITS_MAX, &cx.principal()).into()
 }
 
 /// Keeps the group's share partitions loaded until the last connection that has fetched from them closes. The session holds no records.

@@ -10,6 +10,7 @@ use crate::admin::items::Partition;
 use crate::admin::queues::{self, SharePartitionStatus};
 use crate::admin::text::{duration, option};
 use crate::admin::{AdminClient, AdminError};
+use crate::schema::message_text::http_holder_principal;
 use crate::telemetry::text::counted;
 use crate::types::{CollectBTree, Ms};
 use ottla_core::health::Code;
@@ -229,8 +230,8 @@ pub(super) fn lock_findings(facts: &Facts, halted: &[&Partition]) -> Vec<Finding
         for holder in &it.holders {
             let member = facts.group.members.iter().find(|it| *it.id == *holder.member_id);
             let holder_name = member.map_or_else(
-                || match holder.member_id.strip_suffix(" over HTTP").and_then(|it| it.split_once("_ of ")) {
-                    Some((_, principal)) => format!("An HTTP worker of {}", principal.escape_debug()),
+                || match http_holder_principal(&holder.member_id) {
+                    Some(principal) => format!("An HTTP worker of {}", principal.escape_debug()),
                     None => format!("Client {}, which is not a member,", holder.member_id.escape_debug()),
                 },
                 |it| format!("Member {}", it.identity()),
