@@ -123,7 +123,7 @@ def test_the_content_of_the_jar(jar: Path) -> None:
         assert {name.split("/")[0] for name in archive.namelist()} == {"META-INF", "ottla"}
         assert archive.read("META-INF/LICENSE") == (places.PACKAGE / "LICENSE").read_bytes()
         assert archive.read("META-INF/THIRD-PARTY-NOTICES") == b"The notices."
-        assert archive.read("ottla/Cluster.class")[6:8] == bytes([0, 55]), "not the class file version of Java 11"
+        assert archive.read("ottla/Cluster.class")[6:8] == bytes([0, 69]), "not the class file version of Java 25"
 
 
 @pytest.fixture(scope="module")

@@ -120,7 +120,7 @@ class Transactions:
         assert not self.error
 
     def gap(self) -> float:
-        return max(map(stalls.between, self.times, self.times[1:]))
+        return max(map(stalls.between, self.times, self.times[1:], strict=False))
 
     def end(self, cluster: Cluster) -> None:
         self.stopping.set()

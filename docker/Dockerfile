@@ -1,6 +1,6 @@
 # The binary is compiled here, so that the build needs only Docker. To use a static binary that is already built:
 #   docker build -t ottla -f docker/Dockerfile --build-context binary=target/x86_64-unknown-linux-musl/dist .
-FROM rust:1.95-alpine AS binary
+FROM rust:1.100-alpine AS binary
 RUN apk add --no-cache musl-dev
 WORKDIR /source
 COPY . .
@@ -10,7 +10,7 @@ RUN --mount=type=cache,sharing=locked,target=/source/target \
     --mount=type=cache,sharing=locked,target=/usr/local/cargo/registry \
     cargo build --profile dist --locked && strip -o /ottla target/dist/ottla
 
-FROM rust:1.95-slim-bookworm AS notices
+FROM rust:1.100-slim-bookworm AS notices
 RUN apt-get update && apt-get install -y --no-install-recommends musl
 WORKDIR /source
 COPY . .

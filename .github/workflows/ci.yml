@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: 240
     # The tests install Debian packages, create network namespaces and mount loop devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --volume /dev:/dev --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
@@ -34,6 +34,14 @@ jobs:
           fetch-depth: 0 # Compatibility checks build earlier releases.
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: "25" }
+      - uses: actions/setup-go@v6
+        with: { go-version-file: compat-tests/go/go.mod, cache: false }
+      - uses: actions/setup-node@v5
+        with: { node-version: "26" }
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

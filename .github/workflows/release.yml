@@ -33,13 +33,17 @@ jobs:
           persist-credentials: false
       - name: Check that the tag is the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.15" }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: "25" }
       - name: Install the build tools
         run: |
           rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
           rustup toolchain install "$rust" --profile minimal --target "$ARCH-unknown-linux-musl"
           rustup default "$rust"
           sudo apt-get update
-          sudo apt-get install -y musl-tools kcat maven python3-venv
+          sudo apt-get install -y musl-tools kcat maven
       - run: cargo dev dist
       - name: Build the image from the same binary
         run: |
@@ -80,6 +84,8 @@ jobs:
         with:
           path: target/dist
           merge-multiple: true
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: "25" }
       - name: Pack the binaries of both wheels
         run: |
           name="ottla-${GITHUB_REF_NAME#v}"

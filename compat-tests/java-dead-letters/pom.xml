@@ -5,7 +5,7 @@
   <artifactId>java-dead-letters</artifactId>
   <version>0</version>
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
   <dependencies>
     <dependency>
@@ -21,7 +21,7 @@
     <dependency>
       <groupId>org.springframework.kafka</groupId>
       <artifactId>spring-kafka</artifactId>
-      <version>4.1.3</version>
+      <version>4.2.1</version>
     </dependency>
   </dependencies>
 </project>

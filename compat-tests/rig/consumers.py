@@ -49,14 +49,14 @@ class Member:
         self.tell("stall")
         until(f"{self.name} stalls", lambda: self.is_stalled)
 
-    def until_owning(self) -> "Member":
+    def until_owning(self) -> Member:
         until(f"{self.name} owns a partition", lambda: self.owned or self.errors)
         assert not self.errors
         return self
 
 
 class JavaMember(Member):
-    jvm: "subprocess.Popen[str]"
+    jvm: subprocess.Popen[str]
 
     def tell(self, order: str, *arguments: str) -> None:
         super().tell(order)
@@ -125,7 +125,7 @@ class Consumers:
         member.tell("start", topic, *(f"{key}={value}" for key, value in settings.items()))
         return member
 
-    def _read(self, jvm: "subprocess.Popen[str]") -> None:
+    def _read(self, jvm: subprocess.Popen[str]) -> None:
         for line in jvm.stdout or ():
             name, event, *words = line.split()
             member = self.members[name]

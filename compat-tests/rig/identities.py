@@ -43,7 +43,7 @@ class CertificateAuthority:
         _openssl(directory, "req", "-x509", *NEW_KEY, "-keyout", f"{name}.key", "-out", f"{name}.crt", "-subj", f"/CN={name}",
                  "-addext", "keyUsage=critical,keyCertSign")
 
-    def expire_under(self, root: "CertificateAuthority") -> None:
+    def expire_under(self, root: CertificateAuthority) -> None:
         """Replaces this CA's certificate with an expired one that `root` has issued."""
         _openssl(self.directory, "req", "-new", "-key", f"{self.name}.key", "-subj", f"/CN={self.name}", "-out", f"{self.name}.csr",
                  "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign")

@@ -94,7 +94,7 @@ class Field:
             out += wire.unsigned(len(tagged)) + b"".join(wire.unsigned(tag) + wire.unsigned(len(raw)) + raw for tag, raw in tagged)
         return out
 
-    def decode(self, source: "Source") -> Any:
+    def decode(self, source: Source) -> Any:
         if self.is_array:
             count = source.unsigned() - 1 if self.is_flexible else source.fixed("int32")
             return None if count < 0 else [self._decode_one(source) for _ in range(count)]
@@ -102,7 +102,7 @@ class Field:
             return None
         return self._decode_one(source)
 
-    def _decode_one(self, source: "Source") -> Any:
+    def _decode_one(self, source: Source) -> Any:
         if self.kind in FIXED:
             return source.fixed(self.kind)
         if self.fields is None:

@@ -102,7 +102,7 @@ class Site:
             offset = next_offset(found[-1])
         return found
 
-    def until_copy_of(self, source: "Site", topic: str) -> None:
+    def until_copy_of(self, source: Site, topic: str) -> None:
         """Waits for the offsets of each partition, and then requires the same bytes."""
         partitions = source.partitions(topic)
         assert partitions

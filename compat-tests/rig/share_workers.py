@@ -56,7 +56,7 @@ class Worker:
                                        "share.acknowledgement.mode": "explicit", **(settings or {})})
         self.consumer.subscribe([topic])
 
-    def __enter__(self) -> "Worker":
+    def __enter__(self) -> Worker:
         return self
 
     def __exit__(self, *_: object) -> None:

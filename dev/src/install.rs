@@ -287,7 +287,7 @@ fn build_java_messages() -> Result<(), String> {
 }
 
 /// The Go that is fetched where there is none, or one that is too old for the clients.
-const GO_VERSION: &str = "1.26.8";
+const GO_VERSION: &str = "1.27.5";
 /// From this release on, Go fetches by itself what a module asks for: 1 and this.
 const GO_SWITCHES_FROM: u32 = 21;
 

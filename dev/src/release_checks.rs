@@ -26,9 +26,9 @@ const TOOLS: [Tool; 3] = [
         go_package: Some("github.com/rhysd/actionlint/cmd/actionlint"),
         check: workflows,
     },
-    Tool { name: "cargo-deny", version: "0.19.0", go_package: None, check: dependencies },
+    Tool { name: "cargo-deny", version: "0.22.3", go_package: None, check: dependencies },
     // This version must support the rustdoc JSON format of the `rust-version` in Cargo.toml.
-    Tool { name: "cargo-semver-checks", version: "0.51.0", go_package: None, check: public_api::check },
+    Tool { name: "cargo-semver-checks", version: "0.52.0", go_package: None, check: public_api::check },
 ];
 
 /// Options of `cargo dev check-release`.

@@ -6,8 +6,6 @@ Cargo builds the binary, unless these variables supply one:
     OTTLA_WHEEL_STATIC   its architecture (x86_64 or aarch64) if it is a static Linux binary; otherwise the wheel is for this platform only
     OTTLA_WHEEL_NOTICES  the output of packaging/third-party-notices.sh; required with OTTLA_WHEEL_STATIC, whose wheel is for distribution
 """
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -15,7 +15,7 @@ class SchemaCase(Protocol):
     type: str
     text: str
 
-    def mutated(self, rng: Random) -> "SchemaCase":
+    def mutated(self, rng: Random) -> SchemaCase:
         """A valid schema with a small change."""
 
     def sample(self, rng: Random) -> Sample:

@@ -96,7 +96,7 @@ def _logical_value(rng: Random, logical_type: str) -> tuple[Any, str]:
     number, identifier = decimal.Decimal(integer(rng, 64)).scaleb(-3), uuid.UUID(int=rng.getrandbits(128))
     return {
         "date": (moment.date(), moment.date().isoformat()),
-        "timestamp-micros": (moment.replace(tzinfo=datetime.timezone.utc), moment.isoformat(timespec="microseconds") + "Z"),
+        "timestamp-micros": (moment.replace(tzinfo=datetime.UTC), moment.isoformat(timespec="microseconds") + "Z"),
         "time-millis": (time, time.isoformat("milliseconds")),
         "uuid": (identifier, str(identifier)),
         "decimal": (number, str(number)),
@@ -111,11 +111,11 @@ class AvroCase:
         self.records = {it["name"]: it for it in _objects(schema) if "fields" in it}
 
     @staticmethod
-    def generate(rng: Random, evolving: bool) -> "AvroCase":
+    def generate(rng: Random, evolving: bool) -> AvroCase:
         """Schema resolution ignores logical types, so an evolving schema has none."""
         return AvroCase(_record(rng, 2, PRIMITIVES) if evolving else _record(rng, 4, [*PRIMITIVES, *LOGICAL]))
 
-    def mutated(self, rng: Random) -> "AvroCase":
+    def mutated(self, rng: Random) -> AvroCase:
         schema = copy.deepcopy(self.schema)
         # The recursive field must stay nullable, or no value ends.
         _mutate(rng, rng.choice([it for it in _objects(schema) if it.get("name") != "next"]))
@@ -175,7 +175,7 @@ class AvroCase:
             return False
         return True
 
-    def reads(self, writer: "AvroCase", payload: bytes) -> bool:
+    def reads(self, writer: AvroCase, payload: bytes) -> bool:
         try:
             fastavro.schemaless_reader(io.BytesIO(payload), writer.parsed, self.parsed)
         except SchemaResolutionError:

@@ -109,11 +109,11 @@ class JsonCase:
         self.text = json.dumps({"$schema": self.validator.META_SCHEMA["$schema"]} | schema)
 
     @staticmethod
-    def generate(rng: Random, evolving: bool) -> "JsonCase":
+    def generate(rng: Random, evolving: bool) -> JsonCase:
         draft = rng.choice(list(DRAFTS))
         return JsonCase(draft, _schema(rng, draft, 2 if evolving else 3, rng.choice(TYPES[2:])))
 
-    def mutated(self, rng: Random) -> "JsonCase":
+    def mutated(self, rng: Random) -> JsonCase:
         schema = copy.deepcopy(self.schema)
         node = rng.choice(list(_subschemas(schema)))
         if rng.random() < 0.3:
@@ -137,5 +137,5 @@ class JsonCase:
             return False
         return bool(self.validator.is_valid(value))
 
-    def reads(self, writer: "JsonCase", payload: bytes) -> bool:
+    def reads(self, writer: JsonCase, payload: bytes) -> bool:
         return all(map(_is_ambiguous_object, self.validator.iter_errors(self.decode(payload))))

@@ -94,12 +94,12 @@ class ProtobufCase:
         self.message_class = ProtoFile(self.text).message_class([0])
 
     @staticmethod
-    def generate(rng: Random, evolving: bool) -> "ProtobufCase":
+    def generate(rng: Random, evolving: bool) -> ProtobufCase:
         syntax, types = rng.choice(["proto2", "proto3"]), SCALARS if evolving else [*SCALARS, "google.protobuf.Timestamp"]
         root, part = ([_field(rng, syntax, it, types) for it in rng.sample(NUMBERS, count)] for count in (4 if evolving else 8, 2))
         return ProtobufCase(syntax, root, part)
 
-    def mutated(self, rng: Random) -> "ProtobufCase":
+    def mutated(self, rng: Random) -> ProtobufCase:
         root, part = copy.deepcopy((self.root, self.part))
         fields = rng.choice([root, root, root, part])
         new = _field(rng, self.syntax, rng.choice([it for it in NUMBERS if all(field.number != it for field in fields)]), SCALARS)
@@ -123,7 +123,7 @@ class ProtobufCase:
         except DecodeError:
             return False
 
-    def reads(self, writer: "ProtobufCase", payload: bytes) -> bool:
+    def reads(self, writer: ProtobufCase, payload: bytes) -> bool:
         """A parser treats a field of another wire type as unknown, so this also checks that no declared field is skipped."""
         if not self.accepts(payload):
             return False

@@ -1,6 +1,4 @@
 """`Cluster`, and the list of the clusters that are open in this process."""
-from __future__ import annotations
-
 import atexit
 import contextlib
 import dataclasses
@@ -9,13 +7,12 @@ import shutil
 import sys
 from collections.abc import Iterable, Mapping
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from ._binary import find_binary
 from ._process import ClusterError, Process
 
 LOG_LINES = 50
-T = TypeVar("T", "Node", "Security")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -187,7 +184,7 @@ def _as_properties(settings: Mapping[str, object] | None) -> dict[str, str]:
     return {key: text(value) for key, value in (settings or {}).items() if value is not None}
 
 
-def _from_json(kind: type[T], fields: dict[str, Any]) -> T:
+def _from_json[T: (Node, Security)](kind: type[T], fields: dict[str, Any]) -> T:
     """Ignores the fields that a newer binary adds. A field that an older binary lacks keeps its default."""
     return kind(**{field.name: fields[field.name] for field in dataclasses.fields(kind) if field.name in fields})
 

@@ -1,6 +1,4 @@
 """The `ottla test-cluster` process and its protocol: one line of JSON at the start, and one in response to each command."""
-from __future__ import annotations
-
 import contextlib
 import json
 import os

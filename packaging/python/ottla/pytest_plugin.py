@@ -1,6 +1,4 @@
 """The fixtures `kafka_broker` and `kafka_cluster`, the marker `kafka`, and the brokers' logs in the report of a failed test."""
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -45,7 +43,7 @@ def _start(nodes: int, test: pytest.Item) -> Cluster:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport() -> Generator[None, Any, None]:
+def pytest_runtest_makereport() -> Generator[None, Any]:
     """Covers every open cluster, so that the user's own fixtures of any scope need no registration."""
     report = (yield).get_result()
     if report.failed:

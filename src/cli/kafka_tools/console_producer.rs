@@ -62,9 +62,10 @@ async fn produce(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
     let mut props = LineProperties::new(context, args.reader_config.as_deref(), &args.reader_property)?;
     let reader = LineReader {
         topic: args.topic.as_str().into(),
-        key_separator: Some(props.text("key.separator", "\t")).filter(|_| props.flag("parse.key", false)),
-        headers_delimiter: Some(props.text("headers.delimiter", "\t"))
-            .filter(|_| props.flag("parse.headers", false)),
+        key_separator: props.flag("parse.key", false).then_some(props.text("key.separator", "\t")),
+        headers_delimiter: props
+            .flag("parse.headers", false)
+            .then_some(props.text("headers.delimiter", "\t")),
         headers_separator: props.text("headers.separator", ","),
         headers_key_separator: props.text("headers.key.separator", ":"),
         null_marker: props.take("null.marker"),

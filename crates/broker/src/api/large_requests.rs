@@ -135,7 +135,7 @@ impl Share {
         self.cost -= bytes;
         // Some of it may be there already, since nobody waits for it any more.
         let more = |left: i64| Some((left + bytes as i64).min(self.of.allowed));
-        let _before = self.of.left.fetch_update(Ordering::AcqRel, Ordering::Acquire, more);
+        let _before = self.of.left.try_update(Ordering::AcqRel, Ordering::Acquire, more);
         self.of.freed.notify_one();
     }
 }

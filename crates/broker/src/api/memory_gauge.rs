@@ -30,7 +30,7 @@ impl MemoryGauge {
     /// Counts `bytes` if they fit.
     pub(crate) fn try_charge(self: &Arc<Self>, bytes: usize) -> Option<Charge> {
         let add = |used: usize| Some(used + bytes).filter(|sum| *sum <= self.limit);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Charge { gauge: Arc::clone(self), bytes })
     }
 }

@@ -24,7 +24,7 @@ pub enum Part {
 
 /// A whole answer, length and header included.
 pub struct Response {
-    parts: SmallVec<[Part; 1]>,
+    parts: SmallVec<Part, 1>,
     is_last: bool,
     has_remote_records: bool,
 }
@@ -32,7 +32,7 @@ pub struct Response {
 impl Response {
     /// An answer in one piece of memory. `frame` begins with its length.
     pub fn from_bytes(frame: Bytes) -> Response {
-        Response { parts: SmallVec::from_buf([Part::Bytes(frame)]), ..Response::nothing() }
+        Response { parts: SmallVec::from([Part::Bytes(frame)]), ..Response::nothing() }
     }
 
     /// No answer at all: for who wants none, where that is known only after a wait.
@@ -135,7 +135,7 @@ impl Response {
         let tail = head.split_off(at).slice(4..);
         let millis = i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         let pieces = [Bytes::copy_from_slice(&millis.to_be_bytes()), tail];
-        self.parts.insert_many(1, pieces.into_iter().filter(|piece| !piece.is_empty()).map(Part::Bytes));
+        self.parts.splice(1..1, pieces.into_iter().filter(|piece| !piece.is_empty()).map(Part::Bytes));
     }
 
     /// The position and the bytes of a field. Only the first part is searched: no such field follows records.
@@ -157,7 +157,7 @@ impl Response {
 /// What is finished of an answer that is written by hand: pieces of memory with parts of files between them.
 #[derive(Default)]
 pub(super) struct Written {
-    parts: SmallVec<[Part; 1]>,
+    parts: SmallVec<Part, 1>,
     bytes: u64,
     has_remote_records: bool,
 }

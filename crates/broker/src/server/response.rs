@@ -288,7 +288,7 @@ impl Outbox {
 
     /// Writes the run of byte parts at the front.
     fn write_bytes(&mut self, conn: &dyn Conn) -> io::Result<usize> {
-        let mut slices = SmallVec::<[IoSlice<'_>; SLICES_PER_WRITE_MAX]>::new();
+        let mut slices = SmallVec::<IoSlice<'_>, SLICES_PER_WRITE_MAX>::new();
         for part in self.parts.iter().take(SLICES_PER_WRITE_MAX) {
             let Part::Bytes(bytes) = part else { break };
             slices.push(IoSlice::new(bytes));

@@ -63,7 +63,7 @@ impl Quorum {
             ServerState::Follower => "unattached",
         };
         let (vote, log_end_offset) =
-            (Some(vote).filter(|_| leadership.epoch > 0), part.log.with_log(|log| log.end_offset()));
+            ((leadership.epoch > 0).then_some(vote), part.log.with_log(|log| log.end_offset()));
         QuorumStatus { state, leader, vote, log_end_offset, silence, ..observer(part.links.pool.totals()) }
     }
 }

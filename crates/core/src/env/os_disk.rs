@@ -349,7 +349,7 @@ fn list(path: &Path) -> io::Result<Vec<DirEntry>> {
 
 fn write_all_at(file: &std::fs::File, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
     // The slices are advanced after a short write, so they are copied first; on the stack where they are few.
-    let mut copied: SmallVec<[IoSlice<'_>; 16]> = SmallVec::from_slice(parts);
+    let mut copied: SmallVec<IoSlice<'_>, 16> = SmallVec::from(parts);
     let mut rest: &mut [IoSlice<'_>] = &mut copied;
     IoSlice::advance_slices(&mut rest, 0);
     while !rest.is_empty() {

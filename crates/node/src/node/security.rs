@@ -118,7 +118,7 @@ async fn load_listeners(builder: &mut Builder<'_>) -> Result<Listeners, NodeErro
     let (setup, config) = (builder.setup, &builder.setup.config);
     let controller_listener =
         config.controller_listener_names.first().map(String::as_str).filter(|_| !config.is_alone());
-    let broker_listener = Some(config.inter_broker_listener_name.as_str()).filter(|_| config.is_broker);
+    let broker_listener = config.is_broker.then_some(config.inter_broker_listener_name.as_str());
 
     let mut listeners = BTreeMap::<Arc<str>, ListenerSecurity>::new();
     for name in config.listeners.iter().map(|endpoint| endpoint.listener.as_str()).chain(controller_listener)

@@ -249,7 +249,7 @@ impl JournalSyncer {
 
 /// Reports a commit to its partitions, and then with one request to each of their leaders.
 fn complete(waiting: Vec<(Round, Weak<Partition>)>) {
-    let mut leaders = SmallVec::<[_; 4]>::new();
+    let mut leaders = SmallVec::<_, 4>::new();
     for (round, partition) in waiting {
         let reports = partition.upgrade().and_then(|partition| partition.journal_committed(round));
         let unlisted = reports.filter(|reports| !leaders.iter().any(|it| Arc::ptr_eq(it, reports)));

@@ -61,7 +61,8 @@ impl EvictedBatches {
         if !is_intact || bytes.try_get_i16().ok()? != VERSION || !bytes.len().is_multiple_of(ENTRY_BYTES) {
             return None;
         }
-        let entries = bytes.chunks_exact(ENTRY_BYTES).map(|mut entry| {
+        let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter().map(|entry| {
+            let mut entry = entry.as_slice();
             let (id, epoch) = (entry.get_i64(), entry.get_i16());
             let (last_sequence, last_offset) = (entry.get_i32(), entry.get_i64());
             let (offset_delta, timestamp) = (entry.get_i32(), entry.get_i64());

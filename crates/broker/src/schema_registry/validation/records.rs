@@ -81,7 +81,7 @@ pub(super) struct RecordChecker<'a> {
     is_caught_up: bool,
     /// For keys and for values, like `resolved`.
     accepted: [AcceptedPrefix; 2],
-    resolved: [SmallVec<[Resolved<'a>; 1]>; 2],
+    resolved: [SmallVec<Resolved<'a>, 1>; 2],
     /// What payloads may still cost. It grows with their size, so a small batch cannot take long.
     payload_steps: u64,
     /// The work so far.

@@ -50,7 +50,7 @@ pub(super) struct Resolved<'a> {
     pub(super) id: SchemaRef,
     pub(super) version: &'a SchemaVersion,
     /// The bytes that named it. Every record whose header or data starts with them resolves alike.
-    pub(super) framing: SmallVec<[u8; 24]>,
+    pub(super) framing: SmallVec<u8, 24>,
     /// The schema and the index path, if payloads are checked.
     pub(super) payload_schema: Option<(Arc<dyn Schema>, Vec<u32>)>,
 }
@@ -91,7 +91,7 @@ impl<'a> Resolver<'a> {
             return Ok(Resolved {
                 id,
                 version,
-                framing: SmallVec::from_slice(&bytes[..id.encoded_bytes()]),
+                framing: SmallVec::from(&bytes[..id.encoded_bytes()]),
                 payload_schema: None,
             });
         }
@@ -110,7 +110,7 @@ impl<'a> Resolver<'a> {
             *steps += name.len() as u64;
             version = version_under(state, &format!("{prefix}{name}"), id).ok_or_else(unregistered)?;
         }
-        let framing = SmallVec::from_slice(&bytes[..bytes.len() - unframed.payload.len()]);
+        let framing = SmallVec::from(&bytes[..bytes.len() - unframed.payload.len()]);
         Ok(Resolved {
             id,
             version,

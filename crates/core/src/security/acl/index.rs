@@ -49,7 +49,7 @@ struct Patterns {
     prefixed: Trie<Entries>,
 }
 
-type Entries = SmallVec<[Entry; 1]>;
+type Entries = SmallVec<Entry, 1>;
 
 #[derive(Clone)]
 struct Entry {
@@ -71,7 +71,7 @@ pub(crate) struct Client<'a, Groups> {
 
 /// A longer key is on the heap.
 const KEY_BYTES: usize = 192;
-type ClientKey = SmallVec<[u8; KEY_BYTES]>;
+type ClientKey = SmallVec<u8, KEY_BYTES>;
 
 impl Value for Patterns {
     fn is_empty(&self) -> bool {
@@ -240,10 +240,8 @@ fn client_key(principal: &str, host: &[u8]) -> ClientKey {
 
 fn write_key(key: &mut ClientKey, principal: &str, host: &[u8]) {
     let length = principal.len() + 1 + host.len();
-    *key = ClientKey::from_buf_and_len([END_OF_PRINCIPAL; KEY_BYTES], length.min(KEY_BYTES));
-    if length > KEY_BYTES {
-        key.resize(length, END_OF_PRINCIPAL);
-    }
+    *key = ClientKey::from([END_OF_PRINCIPAL; KEY_BYTES]);
+    key.resize(length, END_OF_PRINCIPAL);
     key[..principal.len()].copy_from_slice(principal.as_bytes());
     key[principal.len() + 1..].copy_from_slice(host);
 }

@@ -20,7 +20,7 @@ pub(super) struct Trie<V: Value> {
 #[derive(Clone)]
 struct Node<V: Value> {
     /// The part of the key between the parent and this node.
-    label: SmallVec<[u8; 32]>,
+    label: SmallVec<u8, 32>,
     /// Sorted by the first byte of their labels.
     children: Vec<(u8, Arc<Node<V>>)>,
     value: V,
@@ -73,7 +73,7 @@ impl<V: Value> Trie<V> {
 
 impl<V: Value> Node<V> {
     fn new(label: &[u8]) -> Node<V> {
-        Node { label: SmallVec::from_slice(label), children: Vec::new(), value: V::default() }
+        Node { label: SmallVec::from(label), children: Vec::new(), value: V::default() }
     }
 
     fn position(&self, byte: u8) -> Result<usize, usize> {
@@ -92,7 +92,7 @@ impl<V: Value> Node<V> {
             return Some(Arc::new(self));
         }
         let (_, mut child) = self.children.pop()?;
-        Arc::make_mut(&mut child).label.insert_from_slice(0, &self.label);
+        Arc::make_mut(&mut child).label.insert_from_slice_copy(0, &self.label);
         Some(child)
     }
 }

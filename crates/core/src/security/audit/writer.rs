@@ -162,8 +162,8 @@ impl AuditWriter {
     fn open(&self) -> io::Result<(Arc<dyn File>, u64)> {
         let file = self.disk.open(&self.path, OpenMode::Create)?;
         let mut length = file.len()?;
-        let mut last = [b'\n'];
-        if length > 0 && file.read_at(length - 1, &mut last)? == 1 && last != [b'\n'] {
+        let mut last = *b"\n";
+        if length > 0 && file.read_at(length - 1, &mut last)? == 1 && last != *b"\n" {
             file.write_at(length, &[IoSlice::new(b"\n")])?;
             length += 1;
         }

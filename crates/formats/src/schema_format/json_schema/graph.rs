@@ -147,7 +147,7 @@ impl Rule {
         &self,
         name: &str,
         budget: &mut Budget,
-    ) -> Result<smallvec::SmallVec<[(NodeId, bool); 2]>, BudgetExhausted> {
+    ) -> Result<smallvec::SmallVec<(NodeId, bool), 2>, BudgetExhausted> {
         budget.spend(lookup_steps(name))?;
         let mut schemas = smallvec::SmallVec::new();
         if let Some(child) = self.declared_property(name) {

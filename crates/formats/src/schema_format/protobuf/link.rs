@@ -175,7 +175,7 @@ pub(super) fn qualify(
 ) -> Result<(), SchemaError> {
     let outline = linked.file.file_descriptor_proto();
     // Other registries do not check defaults, and reconciling can rename a value.
-    let pool = Some(linked.file.parent_pool()).filter(|_| !is_stored && !linked.is_reconciled());
+    let pool = (!is_stored && !linked.is_reconciled()).then(|| linked.file.parent_pool());
     file.name.clone_from(&outline.name);
     for (service, outline) in file.service.iter_mut().zip(&outline.service) {
         for (method, outline) in service.method.iter_mut().zip(&outline.method) {

@@ -119,11 +119,11 @@ impl Tables {
     }
 
     /// The different messages that clients can mean by an index path. The served text's own numbering comes first.
-    pub(super) fn candidates(&self, path: &[u32]) -> SmallVec<[&MessageTable; 3]> {
+    pub(super) fn candidates(&self, path: &[u32]) -> SmallVec<&MessageTable, 3> {
         let numberings: [fn(&Siblings) -> &[usize]; 3] =
             [|it| &it.served, |it| &it.compiled, |it| &it.without_maps];
         let (&first, rest) = path.split_first().unwrap_or((&0, &[]));
-        let mut candidates = SmallVec::<[&MessageTable; 3]>::new();
+        let mut candidates = SmallVec::<&MessageTable, 3>::new();
         for numbering in numberings {
             let at = |siblings, index| Some(&self.messages[*numbering(siblings).get(index as usize)?]);
             let found = at(&self.top_level, first)

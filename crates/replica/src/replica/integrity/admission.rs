@@ -182,7 +182,7 @@ impl<'a> AdmissionCheck<'a> {
         let query = Query { partition: self.partition.key(), awaited: 0 };
         let report = self.shared.peers.ask(leader, &[query], REQUEST_TIMEOUT).await.pop()?;
         match report {
-            Ok(report) => Some(report.removed_below).filter(|_| report.leader_epoch >= epoch),
+            Ok(report) => (report.leader_epoch >= epoch).then_some(report.removed_below),
             // An older release does not record what it removes.
             Err(NoReport::Unsupported) => {
                 let mut attempts = LOCK_ATTEMPTS;

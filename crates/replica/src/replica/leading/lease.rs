@@ -103,7 +103,7 @@ impl Lease {
             _ => None,
         };
         // It holds for longer already, otherwise.
-        let _before = self.ends.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer);
+        let _before = self.ends.try_update(Ordering::AcqRel, Ordering::Acquire, longer);
     }
 
     /// The same on a heartbeat that went out when this broker knew the metadata log up to `known`.

@@ -88,7 +88,8 @@ impl StreamResponse {
         let mut field: &[u8] = tagged_fields.get(&STREAM_TAG)?;
         let (flags, count) = (field.try_get_u8().ok()?, field.try_get_u32().ok()?);
         let positions = field.get(..POSITION_BYTES.checked_mul(count as usize)?)?;
-        let positions = positions.chunks_exact(POSITION_BYTES).map(|mut it| FetchPosition {
+        let positions = positions.as_chunks::<POSITION_BYTES>().0.iter().map(|it| it.as_slice());
+        let positions = positions.map(|mut it| FetchPosition {
             offset: it.get_i64(),
             last_fetched_epoch: it.get_i32(),
             leader_epoch: it.get_i32(),

@@ -105,7 +105,7 @@ impl<'a> BatchRecords<'a> {
             key: record.key.map(KeyHash::of),
             is_tombstone: record.value.is_none(),
         });
-        let mut hashed = SmallVec::<[RecordKey; KEYS_AT_ONCE]>::new();
+        let mut hashed = SmallVec::<RecordKey, KEYS_AT_ONCE>::new();
         loop {
             hashed.extend(keys.by_ref().take(KEYS_AT_ONCE));
             if hashed.is_empty() {

@@ -153,7 +153,7 @@ impl LogDir {
     }
 
     pub(super) fn discount_log(&self) {
-        let _ = self.logs.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+        let _ = self.logs.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
     }
 
     /// `path` is removed once `due` has come.

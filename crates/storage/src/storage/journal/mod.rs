@@ -93,7 +93,7 @@ impl JournalConfig {
 #[derive(Clone, Debug)]
 pub(super) struct Journaled {
     /// The base offsets of the segments, ascending, and the handles that wrote them. A deleted segment must not keep its disk space.
-    pub(super) segments: SmallVec<[(Offset, Weak<dyn File>); 1]>,
+    pub(super) segments: SmallVec<(Offset, Weak<dyn File>), 1>,
     /// The offset after the last record.
     pub(super) end: Offset,
 }
@@ -303,10 +303,8 @@ impl Journal {
                 log.end = at.end;
             }
             None => {
-                let log = Journaled {
-                    segments: SmallVec::from_buf([(at.segment, Arc::downgrade(file))]),
-                    end: at.end,
-                };
+                let log =
+                    Journaled { segments: SmallVec::from([(at.segment, Arc::downgrade(file))]), end: at.end };
                 state.active.logs.insert(tp.clone(), log);
             }
         }

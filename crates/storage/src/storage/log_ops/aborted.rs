@@ -43,7 +43,7 @@ pub struct TxnIndexMade {
 impl TxnIndexJob {
     pub(in crate::storage) fn of(log: &Log) -> Option<TxnIndexJob> {
         // During a swap some files lack their names. That ends soon, and the caller asks again.
-        let segments = Some(log.segments()).filter(|_| !log.swap().is_under_way())?;
+        let segments = (!log.swap().is_under_way()).then(|| log.segments())?;
         let i = segments.iter().position(|segment| segment.aborted.is_lost())?;
         Some(TxnIndexJob {
             log: log.dir().location(),

@@ -32,7 +32,7 @@ pub(super) struct Chunk {
 impl Chunk {
     /// Returns `None` if the budget is used up.
     pub(super) fn allocate(source: &Arc<ChunkSource>) -> Option<Chunk> {
-        source.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
+        source.free.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1)).ok()?;
         Some(Chunk { bytes: source.slabs.take(), source: Arc::clone(source), is_counted: true })
     }
 }

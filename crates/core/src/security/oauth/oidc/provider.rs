@@ -124,7 +124,7 @@ impl Provider {
                 ("ssl.truststore.type".to_owned(), "PEM".to_owned()),
             ]);
         }
-        let tls = Some(&tls).filter(|_| discovery_url.scheme_str() == Some("https"));
+        let tls = (discovery_url.scheme_str() == Some("https")).then_some(&tls);
         let http = new_client(env, config, tls, &key("ssl.truststore.location")).await?;
         let (client_secret, scope) = (text("client.secret"), text("scope"));
         Ok(Some(Provider { http, issuer, discovery_url, client_id, client_secret, scope, parameters }))

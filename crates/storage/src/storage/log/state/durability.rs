@@ -67,7 +67,7 @@ struct JournalProgress {
     /// Everything before it is synced or in the journal, though perhaps not committed.
     covered: Option<LogPosition>,
     /// The oldest first.
-    pending: SmallVec<[Uncommitted; 2]>,
+    pending: SmallVec<Uncommitted, 2>,
     /// Everything below it is synced or committed.
     committed: Offset,
     failed_write: FailedWrite,
