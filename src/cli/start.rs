@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::docker_addresses::{self, ConsoleLocation};
 use super::format::java_date;
-use super::runtime::build_or_exit;
+use super::runtime::build_runtime;
 use super::{CliError, Environment, hide_provider_values};
 use crate::config::Setup;
 use crate::env::{Env, Tasks, Threads, open_files};
@@ -84,7 +84,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     open_files::reserve_descriptor_table();
     let no_threads = |e: io::Error| CliError::Other(format!("cannot start threads: {e}"));
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let runtime = build_or_exit(
+    let runtime = build_runtime(
         Builder::new_multi_thread()
             .worker_threads(processors + SPARE_THREADS)
             .max_blocking_threads(BLOCKING_THREADS + BLOCKING_THREADS_PER_DIR * setup.log_directories.len())
@@ -93,7 +93,7 @@ pub(super) fn run_node(env: &Env, setup: &Setup, announcement: &Announcement) ->
     )
     .map_err(no_threads)?;
     // Quorum and heartbeats: where requests keep every other thread busy, these do not wait for their turn.
-    let vital = build_or_exit(
+    let vital = build_runtime(
         Builder::new_multi_thread().worker_threads(VITAL_THREADS).enable_all().thread_name("ottla-vital"),
     )
     .map_err(no_threads)?;

@@ -209,7 +209,7 @@ async fn watched<T>(
 pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &BackupArgs) -> ExitCode {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(std::thread::available_parallelism().map_or(1, |it| it.get().min(THREADS_MAX)));
-    let runtime = crate::cli::runtime::build_or_exit(runtime.enable_all());
+    let runtime = crate::cli::runtime::build_runtime(runtime.enable_all());
     super::run_on(runtime, env, environment, &args.common, async |cx| match &args.command {
         BackupCommand::Create(args) => Box::pin(create::run(cx, args)).await,
         BackupCommand::List { store, limit } => inspect::list(cx, &store.open(cx, false)?, *limit).await,

@@ -1,12 +1,14 @@
 //! Keeps tokio's pool for blocking calls working during a shortage of threads.
 //!
-//! While the pool has a thread, tokio queues a call for which it cannot create another. Without one it queues the call and panics, which
+//! While the pool has a thread, tokio queues a call for which it cannot create another. Without one it drops the call and panics, which
 //! would end the calling task for good.
 #![allow(clippy::disallowed_methods)] // This is the place the bans point to.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -33,17 +35,28 @@ pub(super) fn keep_one_thread(runtime: &Handle) {
 
 /// Queues `call`. If the pool has no thread, it runs as soon as one can be created.
 pub(super) fn start(runtime: &Handle, call: impl FnOnce() + Send + 'static) {
-    if !queue(runtime, call) {
-        retry_thread_creation(runtime);
-    }
+    let call = Mutex::new(Some(call));
+    let shared = move || {
+        let call = call.lock().take();
+        call.expect("tokio runs only the attempt that it accepts")();
+    };
+    start_shared(runtime, Arc::new(shared));
 }
 
-fn retry_thread_creation(runtime: &Handle) {
-    runtime.spawn(async {
+/// The call is shared, so that it survives an attempt that tokio drops. It is not generic, so that tokio's task machinery is compiled once.
+fn start_shared(runtime: &Handle, call: Arc<dyn Fn() + Send + Sync>) {
+    let attempt = move |runtime: &Handle| {
+        let call = Arc::clone(&call);
+        queue(runtime, move || call())
+    };
+    if attempt(runtime) {
+        return;
+    }
+    runtime.spawn(async move {
         loop {
             Shortage::Threads.report();
             sleep(RETRY_INTERVAL).await;
-            if queue(&Handle::current(), || {}) {
+            if attempt(&Handle::current()) {
                 return;
             }
         }
@@ -56,9 +69,7 @@ pub(super) fn run<R: Send + 'static>(
     call: impl FnOnce() -> R + Send + 'static,
 ) -> oneshot::Receiver<R> {
     let (sender, result) = oneshot::channel();
-    // With a boxed call, all callers share one instance of tokio's task machinery.
-    let call: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(call())));
-    start(runtime, call);
+    start(runtime, move || drop(sender.send(call())));
     result
 }
 
@@ -83,7 +94,7 @@ mod tests {
     #[test]
     fn a_call_runs_once_a_thread_can_be_created() {
         let attempts = AtomicU32::new(0);
-        // tokio asks for the name where it creates the thread, after it has queued the call.
+        // tokio asks for the name where it creates the thread.
         let name = move || {
             assert!(attempts.fetch_add(1, Ordering::Relaxed) > 0, "no thread is available");
             "blocking".to_owned()

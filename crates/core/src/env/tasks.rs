@@ -317,7 +317,7 @@ impl Tasks {
     #[doc(hidden)]
     pub fn launch_blocking(&self, call: impl FnOnce() + Send + 'static) {
         match self.handle() {
-            Some(handle) => blocking_pool::start(handle, Box::new(call) as Box<dyn FnOnce() + Send>),
+            Some(handle) => blocking_pool::start(handle, call),
             None => call(),
         }
     }
