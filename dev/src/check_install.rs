@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     /// Installs, from each source, a crate whose checkout configuration sets `--cfg checkout`. Returns what the binary prints.
-    fn install_both_ways(main: &str, target_dir: &Path) -> [Result<String, String>; 2] {
+    fn install_both_ways(main: &str, builds: &Path) -> [Result<String, String>; 2] {
         let tree = tempfile::tempdir().unwrap();
         let package = concat!("name = \"ottla\"\nversion = \"", env!("CARGO_PKG_VERSION"), "\"\n");
         for (name, content) in [
@@ -163,9 +163,11 @@ mod tests {
             fs::write(path, content).unwrap();
         }
         std::os::unix::fs::symlink("/no/such/file", tree.path().join("dangling")).unwrap();
+        // `cargo clean` rejects a directory that Cargo has not created.
+        let target_dir = builds.join("target");
         Source::ALL.map(|source| {
             let scratch = tempfile::tempdir().unwrap();
-            let binary = source.install(tree.path(), scratch.path(), target_dir, false);
+            let binary = source.install(tree.path(), scratch.path(), &target_dir, false);
             quietly(Command::new(binary.map_err(|e| e.to_string())?))
         })
     }

@@ -83,14 +83,14 @@ fn as_typed(line: &str, clone: &Path) -> Command {
 /// Each build of the root crate's library, with its time. Cargo compiles it again after any crate that it depends on.
 fn libraries(clone: &Path) -> Fallible<BTreeSet<(PathBuf, SystemTime)>> {
     let mut libraries = BTreeSet::new();
-    for entry in fs::read_dir(clone.join("target/debug/deps"))? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with("libottla-") && name.ends_with(".rlib") {
-            libraries.insert((entry.path(), entry.metadata()?.modified()?));
+    for unit in fs::read_dir(clone.join("target/debug/build/ottla"))? {
+        let unit = unit?;
+        let library = unit.path().join(format!("out/libottla-{}.rlib", unit.file_name().display()));
+        if library.exists() {
+            libraries.insert((library.clone(), library.metadata()?.modified()?));
         }
     }
-    if libraries.is_empty() { Err("target/debug/deps has no build of ottla".into()) } else { Ok(libraries) }
+    if libraries.is_empty() { Err("target/debug/build has no build of ottla".into()) } else { Ok(libraries) }
 }
 
 #[cfg(test)]

@@ -362,7 +362,7 @@ mod tests {
             let partition = partition.map(str::to_owned);
             let args = MendArgs { config: config.clone(), partition, write, sole_controller: false };
             let mut said = Vec::new();
-            run(&env, &args, &Environment::new(), &mut |line| said.push(line)).unwrap();
+            let _ = run(&env, &args, &Environment::new(), &mut |line| said.push(line)).unwrap();
             said.join("\n")
         };
         let copy = other.join(format!("alpha-0.{}-future", Uuid::from_u128(1).simple()));
