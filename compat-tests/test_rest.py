@@ -139,6 +139,14 @@ def test_a_format_is_stored_as_specified_and_read_back(broker, rest, topic, form
         {"topic": events, "partition": 0, "offset": 1, "timestamp": second.timestamp()[1], "key": None, "value": None, "headers": []}]
 
 
+def test_a_header_has_either_a_key_or_a_name(broker, rest, topic):
+    events = topic()
+    ok(rest.produce(events, [{"value": "a", "headers": [{"name": "karapace", "value": b64(b"1")}, {"key": "strimzi", "value": None}]}], "text"))
+    for header in ({"key": "a", "name": "b"}, {"value": b64(b"1")}):
+        assert error_code(rest.produce(events, [{"value": "b", "headers": [header]}], "text")) == 422
+    assert [it.headers() for it in records(broker, events)] == [[("karapace", b"1"), ("strimzi", None)]]
+
+
 def test_plain_media_types_mean_binary_and_the_parameter_overrides_them(broker, rest, topic):
     events, body = topic(), {"records": [{"value": "YWJj"}]}
     for it in ("application/vnd.kafka.v2+json", "application/json; charset=utf-8", "application/octet-stream"):

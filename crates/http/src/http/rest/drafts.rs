@@ -83,21 +83,24 @@ pub(super) struct Outcomes {
     pub(super) schemas: Vec<Result<Encoding, RestError>>,
 }
 
-/// Parses the array of a record's headers, whose keys are in the member `key_name`.
+/// Parses the array of a record's headers, whose keys Strimzi calls `key`, and Confluent and Karapace call `name`.
 pub(super) fn parse_headers(
     body: &Source<'_>,
     json: Option<&str>,
-    key_name: &str,
 ) -> Result<Vec<(Bytes, Option<Bytes>)>, RestError> {
     let mut headers = Vec::new();
     let Some(json) = json else { return Ok(headers) };
-    let take = &mut |[key, value]: json::Members<'_, 2>| {
-        let key = key.ok_or_else(|| RestError::new(422, format!("A header needs a {key_name}")))?;
+    let take = &mut |[key, name, value]: json::Members<'_, 3>| {
+        let key =
+            key.xor(name).ok_or_else(|| RestError::new(422, "A header needs either a key or a name"))?;
         let value = value.map(|it| Format::Binary.to_bytes(body, it, "value")).transpose()?;
-        headers.push((Format::Text.to_bytes(body, key, key_name)?, value));
+        headers.push((Format::Text.to_bytes(body, key, "key")?, value));
         Ok(())
     };
-    json::items(json, Items { what: "headers", names: &[key_name, "value"], count_max: HEADERS_MAX, take })?;
+    json::items(
+        json,
+        Items { what: "headers", names: &["key", "name", "value"], count_max: HEADERS_MAX, take },
+    )?;
     Ok(headers)
 }
 

@@ -132,7 +132,7 @@ fn parse(
             timestamp: json::integer(timestamp, "timestamp")?.unwrap_or(now),
             key: part(key, "key")?,
             value: part(value, "value")?,
-            headers: parse_headers(shared, headers, "key")?,
+            headers: parse_headers(shared, headers)?,
         }));
         Ok(())
     };

@@ -61,7 +61,7 @@ impl Parsed {
             let mut record = ProxyRecord {
                 partition: json::integer(partition, "partition_id")?.unwrap_or(ANY_PARTITION),
                 timestamp: timestamp.map(parse_time).transpose()?.unwrap_or(now),
-                headers: parse_headers(body, headers, "name")?,
+                headers: parse_headers(body, headers)?,
                 ..ProxyRecord::default()
             };
             if value.or(key).or(headers).is_none() {
