@@ -181,8 +181,8 @@ def test_a_wrong_password_is_rejected(secured, client, listener, mechanism):
 
 @every_client
 def test_an_expired_jwt_is_rejected(secured, client):
-    # franz-go and aiokafka do not read the error challenge of RFC 7628.
-    expected = {logins.franz_go: "unexpected data in oauth response", logins.aio_kafka: "closed"}.get(client.func, "invalid_token")
+    # aiokafka does not read the error challenge of RFC 7628.
+    expected = "closed" if client.func is logins.aio_kafka else "invalid_token"
     logged = len(secured.broker.since_start())
 
     def is_logged():

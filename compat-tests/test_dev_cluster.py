@@ -2,7 +2,6 @@
 import json
 import os
 import re
-import select
 import shutil
 import signal
 import socket
@@ -122,12 +121,21 @@ def test_the_nodes_stop_when_the_command_is_killed(tmp_path):
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as cluster:
         try:
             pid = next(int(found[1]) for line in cluster.stdout if (found := re.search(r"node 1 +pid (\d+)", line)))
-            node = os.pidfd_open(pid)
+            # The open file stays with this process, even if its id is used again.
+            node = os.open(f"/proc/{pid}/stat", os.O_RDONLY)
             assert any("The cluster serves" in line for line in cluster.stdout)
         finally:
             cluster.kill()
-    has_exited = select.select([node], [], [], 60)[0]
-    if not has_exited:
-        signal.pidfd_send_signal(node, signal.SIGKILL)
-    os.close(node)
-    assert has_exited
+
+    def has_exited():
+        try:
+            return b") Z " in os.pread(node, 4096, 0)
+        except ProcessLookupError:
+            return True
+
+    try:
+        until("the node exits", has_exited)
+    finally:
+        if not has_exited():
+            os.kill(pid, signal.SIGKILL)
+        os.close(node)

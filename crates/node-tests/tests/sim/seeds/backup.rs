@@ -8,14 +8,23 @@ use crate::types::WriteBug;
 const SEEDS_TO_FIND: usize = 12;
 
 /// Requires that a seed from `first` on fails with `symptom`. Choose a `first` that does, because each miss takes a second or two.
-fn assert_found(bug: WriteBug, first: u64, symptom: &str) {
+fn assert_found(bug: WriteBug, first: u64, symptom: &'static str) {
     // A bug stays planted in its thread.
     let search = std::thread::spawn(move || {
         bug.plant();
-        (first..).step_by(4).take(SEEDS_TO_FIND).find_map(|seed| Some((seed, run(seed).violation?)))
+        let mut others = Vec::new();
+        for seed in (first..).step_by(4).take(SEEDS_TO_FIND) {
+            match run(seed).violation {
+                Some(why) if why.contains(symptom) => return Ok(()),
+                Some(why) => {
+                    others.push(format!("cargo dev sim --backup --seed {seed} --backup-bug {bug:?}: {why}"))
+                }
+                None => {}
+            }
+        }
+        Err(others)
     });
-    let (seed, why) = search.join().unwrap().unwrap_or_else(|| panic!("no seed finds {bug:?}"));
-    assert!(why.contains(symptom), "cargo dev sim --backup --seed {seed} --backup-bug {bug:?}: {why}");
+    assert_eq!(search.join().unwrap(), Ok(()), "no seed finds {bug:?} as \"{symptom}\"");
 }
 
 #[test]
