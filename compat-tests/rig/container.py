@@ -39,8 +39,11 @@ class Image:
         self.command: list[str] = json.loads(instructions["CMD"])
         self.healthcheck: list[str] = json.loads(instructions["HEALTHCHECK"].split(" CMD ")[1])
         # The image's binary is static. The binary under test may need its shared libraries.
-        libraries = re.findall(r"(/\S+) \(0x", subprocess.run(["ldd", places.OTTLA], capture_output=True, text=True).stdout)
-        self.binaries = {"/usr/bin/ottla": places.OTTLA.resolve(), **{path: Path(path) for path in libraries}}
+        found = re.findall(r"(?:(\S+) => )?(/\S+) \(0x", subprocess.run(["ldd", places.OTTLA], capture_output=True, text=True).stdout)
+        # The image has no ld.so.cache, so the loader finds a library only in a default directory, such as that of libc.
+        default = next((Path(path).parent for name, path in found if name.startswith("libc.so")), Path("/lib"))
+        libraries = {str(default / (name or path)): Path(path) for name, path in found}
+        self.binaries = {"/usr/bin/ottla": places.OTTLA.resolve(), **libraries}
 
     def credentials(self, user: str) -> list[str]:
         """Returns the options of chroot for a user. As in Docker, one without a group gets its groups from the image."""
