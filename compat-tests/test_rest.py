@@ -396,13 +396,16 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(broker, rest, to
     ok(rest.produce(events, [{"value": ITEM}] * 100, "avro", value_schema=ITEMS["avro"][1]))
     # A stream of an existing topic does not end, and a long poll would only cost time.
     existing = f'"path.topic" = "{events}"\n"path.group" = "{events}"\n"path.partition" = 0\n'
-    (tmp_path / "schemathesis.toml").write_text('[parameters]\n"query.timeout" = 0\n' + existing * (names == "existing"))
+    # Schemathesis does not count the statuses of a limit as rejections.
+    checks = '[checks.negative_data_rejection]\nexpected-statuses = ["4xx", "5xx"]\n'
+    (tmp_path / "schemathesis.toml").write_text(checks + '[parameters]\n"query.timeout" = 0\n' + existing * (names == "existing"))
     command = [sys.executable, "-m", "schemathesis.cli", "run", f"{rest.url}/openapi.json", "--seed", str(seeds.from_label("schemathesis")),
                "--max-examples", "30", "--generation-database", "none", "--suppress-health-check", "all", "--no-color",
                # The document cannot express what depends on a format, a schema or the log, so a request that it allows may get 400, 416 or 422.
                "--checks", "all", "--exclude-checks", "positive_data_acceptance", *["--exclude-path-regex", "/stream$"] * (names == "existing")]
     done = subprocess.run(command, cwd=tmp_path, env={"no_proxy": "*"}, capture_output=True, text=True, timeout=1500, check=False)
-    assert done.returncode == 0 and re.search(r"Tested: 2\d", done.stdout), done.stdout[-20_000:] + done.stderr[-2000:]
+    report = re.sub(r"(?m)^(.{600}).+", r"\1…", done.stdout)
+    assert done.returncode == 0 and f"Tested: {19 if names == 'existing' else 21}\n" in done.stdout, report[-20_000:] + done.stderr[-2000:]
 
 
 # Read
