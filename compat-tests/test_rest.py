@@ -396,8 +396,8 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(broker, rest, to
     ok(rest.produce(events, [{"value": ITEM}] * 100, "avro", value_schema=ITEMS["avro"][1]))
     # A stream of an existing topic does not end, and a long poll would only cost time.
     existing = f'"path.topic" = "{events}"\n"path.group" = "{events}"\n"path.partition" = 0\n'
-    # Schemathesis does not count the statuses of a limit as rejections.
-    checks = '[checks.negative_data_rejection]\nexpected-statuses = ["4xx", "5xx"]\n'
+    # Schemathesis counts neither the statuses of a limit as rejections, nor 207, whose body has the result of each entry.
+    checks = '[checks.negative_data_rejection]\nexpected-statuses = ["207", "4xx", "5xx"]\n'
     (tmp_path / "schemathesis.toml").write_text(checks + '[parameters]\n"query.timeout" = 0\n' + existing * (names == "existing"))
     command = [sys.executable, "-m", "schemathesis.cli", "run", f"{rest.url}/openapi.json", "--seed", str(seeds.from_label("schemathesis")),
                "--max-examples", "30", "--generation-database", "none", "--suppress-health-check", "all", "--no-color",
