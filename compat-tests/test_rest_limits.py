@@ -130,12 +130,14 @@ def test_stalled_senders_are_disconnected_and_stalled_readers_only_at_a_limit(br
         with contextlib.ExitStack() as others:
             for _ in range(WAITING - 2):
                 others.enter_context(rest.stream(quiet)).first_id()
+            # The stalled reader loses its place at any time from here on, so the limit holds only after it has been replaced.
+            until_waiting(broker, WAITING - 1)
+            assert is_closed(unread)
+            others.enter_context(rest.stream(quiet)).first_id()
             assert error_code(rest.get(f"/topics/{quiet}/stream")) == 503
             with rest.stream(quiet) as event_source:
                 event = event_source.event()
                 assert (event.name, event.data["error_code"]) == ("error", 503)
-            until_waiting(broker, WAITING - 1)
-        assert is_closed(unread)
         rest.write(quiet, "first")
         assert stream.values(1) == ["first"]
 
