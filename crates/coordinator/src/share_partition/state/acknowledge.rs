@@ -46,21 +46,13 @@ pub struct AckBatch {
 
 impl AckBatch {
     /// The same in ranges of one type each.
-    fn runs(&self) -> Vec<(Offset, Offset, AckType)> {
-        match self.types.as_slice() {
-            [] => Vec::new(),
-            [one] => vec![(self.first, self.last, *one)],
-            each => {
-                let mut runs: Vec<(Offset, Offset, AckType)> = Vec::new();
-                for (offset, &kind) in (self.first..=self.last).zip(each) {
-                    match runs.last_mut() {
-                        Some(run) if run.2 == kind => run.1 = offset,
-                        _ => runs.push((offset, offset, kind)),
-                    }
-                }
-                runs
-            }
-        }
+    fn runs(&self) -> impl Iterator<Item = (Offset, Offset, AckType)> {
+        let mut next = self.first;
+        self.types.chunk_by(AckType::eq).map_while(move |run| {
+            let first = Some(next).filter(|first| *first <= self.last)?;
+            next = first.saturating_add(run.len() as Offset);
+            Some((first, if self.types.len() == 1 { self.last } else { self.last.min(next - 1) }, run[0]))
+        })
     }
 }
 
@@ -94,31 +86,28 @@ impl ShareState {
         // An expired last delivery moves the start before that is written. Until then, another leader would deliver the record again.
         let is_start_durable = self.start <= self.start_written && self.writing.is_none() && !self.resync;
         let mut any = !is_start_durable && batches.first().is_some_and(|batch| batch.first < self.start);
-        for (first, last, kind) in batches.iter().flat_map(AckBatch::runs) {
-            if last < self.start {
-                continue;
+        let runs = batches.iter().flat_map(AckBatch::runs).filter(|run| run.1 >= self.start);
+        let runs: Vec<_> = runs.map(|(first, last, kind)| (first.max(self.start), last, kind)).collect();
+        self.spans.update_ranges(&runs, |span, kind| {
+            if span.is_gap() {
+                return;
             }
-            self.spans.update(first.max(self.start), last, |span| {
-                if span.is_gap() {
+            let phase = match kind {
+                AckType::Renew => {
+                    if let Phase::Acquired { until, .. } = &mut span.phase {
+                        *until = now + limits.lock_ms;
+                    }
                     return;
                 }
-                let phase = match kind {
-                    AckType::Renew => {
-                        if let Phase::Acquired { until, .. } = &mut span.phase {
-                            *until = now + limits.lock_ms;
-                        }
-                        return;
-                    }
-                    AckType::Gap => Phase::Archived,
-                    AckType::Accept => Phase::Acknowledged,
-                    AckType::Release => given_back(span, limits),
-                    AckType::Reject if span.is_marker => Phase::Archived,
-                    AckType::Reject => given_up(Cause::Rejected, limits),
-                };
-                span.wanted = Some(Wanted { ack, phase });
-                any = true;
-            });
-        }
+                AckType::Gap => Phase::Archived,
+                AckType::Accept => Phase::Acknowledged,
+                AckType::Release => given_back(span, limits),
+                AckType::Reject if span.is_marker => Phase::Archived,
+                AckType::Reject => given_up(Cause::Rejected, limits),
+            };
+            span.wanted = Some(Wanted { ack, phase });
+            any = true;
+        });
         self.check();
         if !any {
             return Ok(None);
@@ -137,7 +126,8 @@ impl ShareState {
             return Err(ErrorCode::InvalidRequest);
         }
         // Who names all that it was given as one range names what the log has nothing of too.
-        let mut named = self.spans.overlapping(first, last).filter(|span| !span.is_gap()).peekable();
+        let named = self.spans.overlapping(first, last).map(|(_, span)| span);
+        let mut named = named.filter(|span| !span.is_gap()).peekable();
         let is_held = named.peek().is_some()
             && named.all(|span| {
                 span.wanted.is_none()

@@ -87,6 +87,8 @@ struct Taken {
     room: i64,
     /// How many may come together, once there are some that have failed often.
     few: Option<i64>,
+    /// The available ranges that are acquired (true) or given up (false). They are changed together at the end.
+    again: Vec<(Offset, Offset, bool)>,
 }
 
 impl ShareState {
@@ -103,7 +105,7 @@ impl ShareState {
             (self.start, self.end) = (front.first, front.first);
         }
         let (end, room) = (self.end, self.capacity(limits));
-        let mut taken = Taken { ranges: Vec::new(), records: 0, room, few: None };
+        let mut taken = Taken { ranges: Vec::new(), records: 0, room, few: None, again: Vec::new() };
         let mut before = front.first - 1;
         for batch in ask.fetched {
             self.archive_available(before + 1, batch.first - 1);
@@ -115,10 +117,19 @@ impl ShareState {
                 break;
             }
         }
-        for range in taken.ranges.iter().filter(|range| range.last >= end) {
-            let together = range.last - range.first + 1;
-            self.spans.update(range.first.max(end), range.last, |span| span.together = together);
-        }
+        self.spans.update_ranges(&taken.again, |span, is_acquired| {
+            if is_acquired {
+                span.phase = Phase::Acquired { member: ask.member.clone(), until: now + limits.lock_ms };
+                span.count += 1;
+                span.has_backed_off = false;
+            } else {
+                span.phase = given_up(Cause::DeliveryCount, limits);
+                span.unsaved = true;
+            }
+        });
+        let new = taken.ranges.iter().filter(|range| range.last >= end);
+        let new: Vec<_> = new.map(|it| (it.first.max(end), it.last, it.last - it.first + 1)).collect();
+        self.spans.update_ranges(&new, |span, together| span.together = together);
         self.advance_start();
         taken.ranges
     }
@@ -156,7 +167,7 @@ impl ShareState {
             }
             return ControlFlow::Continue(());
         }
-        self.acquire_again(ask, batch, until, limits, taken, &mut split_here)?;
+        self.acquire_again(ask, batch, limits, taken, &mut split_here)?;
         if batch.last < self.end {
             return ControlFlow::Continue(());
         }
@@ -179,29 +190,23 @@ impl ShareState {
 
     /// Hands out what is available again. Breaks once nothing more is to be handed out.
     fn acquire_again(
-        &mut self,
+        &self,
         ask: &Acquire<'_>,
         batch: &Fetched,
-        until: Ms,
         limits: &Limits,
         taken: &mut Taken,
         split_here: &mut bool,
     ) -> ControlFlow<()> {
-        let mut at = batch.first.max(self.start);
-        while at <= batch.last && at < self.end {
-            let Some(span) = self.spans.get(at) else { break };
-            let from = at;
-            let (last, count) = (span.last.min(batch.last), span.count);
+        // No checksum covers a base offset, so a corrupt batch can overlap the one before it.
+        let begin = taken.again.last().map_or(batch.first, |before| batch.first.max(before.1 + 1));
+        if begin > batch.last || begin >= self.end {
+            return ControlFlow::Continue(());
+        }
+        for (first, span) in self.spans.overlapping(begin, batch.last).filter(|it| it.1.is_available()) {
+            let (from, last, count) = (first.max(begin), span.last.min(batch.last), span.count);
             let together = span.together.max(batch.last - batch.first + 1);
-            at = last + 1;
-            if !span.is_available() {
-                continue;
-            }
             if count >= limits.deliveries_max {
-                self.spans.update(from, last, |span| {
-                    span.phase = given_up(Cause::DeliveryCount, limits);
-                    span.unsaved = true;
-                });
+                taken.again.push((from, last, false));
                 continue;
             }
             let few = isolated(count, together, limits);
@@ -213,20 +218,15 @@ impl ShareState {
             if left <= 0 {
                 return ControlFlow::Break(());
             }
-            let mut last = last.min(from + left - 1);
+            let mut to = last.min(from + left - 1);
             if ask.mode == Mode::RecordLimit {
-                last = last.min(from + (ask.records_max - taken.records) - 1);
+                to = to.min(from + (ask.records_max - taken.records) - 1);
             }
-            self.spans.update(from, last, |span| {
-                span.phase = Phase::Acquired { member: ask.member.clone(), until };
-                span.count += 1;
-                span.has_backed_off = false;
-            });
-            taken.add(Acquired { first: from, last, count: count + 1 }, split_here);
-            if ask.mode == Mode::RecordLimit && taken.records >= ask.records_max {
+            taken.again.push((from, to, true));
+            taken.add(Acquired { first: from, last: to, count: count + 1 }, split_here);
+            if to < last || ask.mode == Mode::RecordLimit && taken.records >= ask.records_max {
                 return ControlFlow::Break(());
             }
-            at = last + 1;
         }
         ControlFlow::Continue(())
     }

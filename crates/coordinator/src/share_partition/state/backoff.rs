@@ -63,8 +63,7 @@ impl ShareState {
             matches!(span.phase, Phase::BackingOff { until } if until > limit)
                 .then_some((first, span.last, limit))
         });
-        for (first, last, until) in too_long.collect::<Vec<_>>() {
-            self.spans.update(first, last, |span| span.phase = Phase::BackingOff { until });
-        }
+        let ranges: Vec<_> = too_long.collect();
+        self.spans.update_ranges(&ranges, |span, until| span.phase = Phase::BackingOff { until });
     }
 }

@@ -293,9 +293,8 @@ impl ShareState {
             _ => None,
         });
         let letters: Vec<_> = letters.collect();
-        for &DeadLetter { first, last, cause, .. } in &letters {
-            self.spans.update(first, last, |span| span.phase = Phase::Archiving { cause, handed: true });
-        }
+        let ranges: Vec<_> = letters.iter().map(|it| (it.first, it.last, it.cause)).collect();
+        self.spans.update_ranges(&ranges, |span, cause| span.phase = Phase::Archiving { cause, handed: true });
         letters
     }
 
@@ -328,8 +327,10 @@ impl ShareState {
 
     /// Moves the start past everything that the group is done with.
     fn advance_start(&mut self) {
-        while let Some(last) = self.spans.pop_settled() {
+        let settled = self.spans.iter().take_while(|(_, span)| span.phase.is_terminal());
+        if let Some(last) = settled.last().map(|(_, span)| span.last) {
             self.start = last + 1;
+            self.spans.remove_before(self.start);
         }
         if self.spans.is_empty() {
             self.start = self.end;
