@@ -6,6 +6,7 @@ import socket
 import ssl
 import subprocess
 import time
+import types
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -13,6 +14,7 @@ from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechani
 from rig import places
 from rig.admin import answered, create_topics
 from rig.broker import Broker, free_port, kafka_command
+from rig.cli import cli
 from rig.cluster import Cluster
 from rig.identities import CertificateAuthority, TokenIssuer
 from rig.java import MAINS
@@ -135,6 +137,28 @@ def test_the_size_of_a_log_is_reported_after_a_restart(new_broker, name):
     size = sum(segment.stat().st_size for segment in one.data.glob(f"{name}-0/*.log"))
     until("the size is known", lambda: scraped(one, "kafka_log_log_size", topic=name) == [size])
     assert scraped(one, "kafka_topic_partitions") == []
+
+
+def test_librdkafka_prints_its_instance_id_only_once_a_subscription_exists(new_broker):
+    broker = new_broker("quiet-telemetry", start=False)
+    enable_http(broker)
+    broker.start()
+
+    def prints_an_id():
+        lines = []
+        logger = types.SimpleNamespace(log=lambda level, text, *arguments: lines.append(text % arguments))
+        producer = Producer({"bootstrap.servers": broker.bootstrap, "debug": "telemetry"}, logger=logger)
+
+        def has_handled_the_response():
+            producer.poll(0.05)
+            return any("Handled GetTelemetrySubscriptions" in it for it in lines)
+
+        until("librdkafka has its subscription", has_handled_the_response)
+        return any("instance id changed" in it for it in lines)
+
+    assert not prints_an_id()
+    cli(broker, "configs set --client-metrics other metrics=* match=client_id=other")
+    until("a new client gets an id", prints_an_id)
 
 
 @pytest.mark.java

@@ -75,6 +75,10 @@ struct State {
 }
 
 impl State {
+    fn update_rules(&mut self, image: &MetadataImage) {
+        self.rules_version += u64::from(self.rules.update(image));
+    }
+
     /// Removes expired instances, and others until at most `count_max` are left.
     fn evict(&mut self, count_max: usize) {
         while let Some(&(expires, id)) = self.by_expiry.first()
@@ -91,7 +95,7 @@ impl State {
         image: &MetadataImage,
         client: ClientIdentity,
     ) -> Result<&mut Instance, ErrorCode> {
-        self.rules_version += u64::from(self.rules.update(image));
+        self.update_rules(image);
         let (id, now) = (client.instance_id, Instant::now());
         self.evict(INSTANCES_MAX - usize::from(!self.instances.contains_key(&id)));
         // Instance ids are visible in the metrics, so knowing one must not allow a client to overwrite another's series.
@@ -138,6 +142,12 @@ impl ClientMetrics {
     pub(crate) fn new(rng: Rng) -> ClientMetrics {
         let (state, rng) = (Mutex::default(), Mutex::new(rng));
         ClientMetrics { state, rng, decoding: Default::default(), dropped_points: Counter::default() }
+    }
+
+    pub(super) fn has_subscriptions(&self, image: &MetadataImage) -> bool {
+        let mut state = self.state.lock();
+        state.update_rules(image);
+        !state.rules.is_empty()
     }
 
     pub(super) fn new_instance_id(&self) -> Uuid {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub(crate) use self::instances::ClientMetrics;
 use self::instances::{Push, SERIES_PER_CLIENT_MAX};
-use self::subscription::ClientIdentity;
+use self::subscription::{ClientIdentity, Rules};
 use super::stats::RequestStats;
 use super::{Api, On, RequestContext};
 use crate::schema::api::{
@@ -42,7 +42,12 @@ impl Api for GetTelemetrySubscriptions {
             let metrics = &stats.client_metrics;
             let id = Some(request.client_instance_id).filter(|id| !id.is_nil());
             let client = identity(cx, id.unwrap_or_else(|| metrics.new_instance_id()));
-            Ok((client.instance_id, metrics.subscribe(&cx.broker.image(), client)?))
+            let image = cx.broker.image();
+            // librdkafka prints a line to standard error when it gets an id. Without one it stays silent, and asks again after the interval.
+            if id.is_none() && client.is_librdkafka() && !metrics.has_subscriptions(&image) {
+                return Ok((uuid::Uuid::nil(), Arc::new(Rules::default().subscription(&client))));
+            }
+            Ok((client.instance_id, metrics.subscribe(&image, client)?))
         });
         let response = GetTelemetrySubscriptionsResponse::default();
         match subscribed {
