@@ -186,6 +186,7 @@ def test_values_are_converted_on_request_only(node, topic, schema, value, payloa
     assert "Line 3: the value does not match" in failure
     assert [it["value"].encode() for it in read(node, topic)] == [framed(schema_id, payload)]
     assert cli(node, "consume", "--decode", topic, "-e", "--print", "key,value").stdout == f"plain\t{value}\n"
+    assert cli(node, "consume", "--decode", topic, "-e", "-f", "%k %S %s").stdout == f"plain {len(value.encode())} {value}"
     assert f'"value":{value}' in cli(node, "consume", topic, "-e", "--decode", "--json", "--schema-registry", registry_url(node)).stdout
 
 

@@ -50,6 +50,11 @@ def test_the_output_formats_apply_and_transaction_markers_are_settled(site, name
     until_offset(site, name, 4)
 
 
+def test_a_format_string_applies(site, name):
+    create_queue(site, name, 2)
+    assert site.run(f"consume {name} --share -g {name} -n 2 -f %t/%p/%o=%s;") == f"{name}/0/0=0;{name}/0/1=1;"
+
+
 @EXACT_OFFSETS
 def test_ctrl_c_accepts_exactly_what_is_printed(site, name):
     create_queue(site, name, 50_000, settings=TWO_ATTEMPTS)

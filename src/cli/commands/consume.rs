@@ -1,5 +1,7 @@
 //! `ottla consume`.
 
+mod template;
+
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,6 +9,7 @@ use std::time::Duration;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use self::template::{Fields, Template};
 use super::conversion::{self, DecodeArgs};
 use super::interrupt::{exit_soon_after_signal, interrupted};
 use super::output::Output;
@@ -32,7 +35,16 @@ pub(in crate::cli) enum Field {
     Value,
 }
 
+const FORMAT_HELP: &str = r"Tokens of --format, which adds no newline:
+  %s, %v  value        %S, %V  length of the value    %t  topic
+  %k      key          %K      length of the key      %p  partition
+  %h      headers      %H      number of headers      %o  offset
+  %T, %d  timestamp    %R      %S in four bytes       %i  count of records
+  %%, %{, %}, \n, \r, \t, \xNN and \\ print one character.
+  rpk's modifiers work too, as in %v{hex}, %V{big32}, %h{%k=%v } and %d{strftime[%F %T]}.";
+
 #[derive(clap::Args)]
+#[command(after_help = FORMAT_HELP)]
 pub(in crate::cli) struct ConsumeArgs {
     /// The topics to read
     #[arg(required = true, value_name = "TOPIC")]
@@ -76,10 +88,30 @@ pub(in crate::cli) struct ConsumeArgs {
         conflicts_with = "json"
     )]
     print: Vec<Field>,
+    /// Print each record in a format of kcat or rpk, such as '%p %o %k %s\n', or as `json`
+    #[arg(short, long, allow_hyphen_values = true, conflicts_with_all = ["print", "json"], value_parser = parse_format)]
+    format: Option<Format>,
     #[command(flatten)]
     schemas: DecodeArgs,
     #[command(flatten)]
     common: CommonArgs,
+}
+
+#[derive(Clone)]
+enum Format {
+    Json,
+    Template(Template),
+}
+
+fn parse_format(text: &str) -> Result<Format, String> {
+    match text {
+        "json" => Ok(Format::Json),
+        // A group would commit its records while the command printed only this word for each.
+        _ if text.chars().all(char::is_alphabetic) => {
+            Err(r"use json, or a format with tokens such as '%k %s\n'".to_owned())
+        }
+        _ => Template::parse(text).map(Format::Template),
+    }
 }
 
 fn parse_offset(text: &str) -> Result<Start, &'static str> {
@@ -93,7 +125,9 @@ fn parse_offset(text: &str) -> Result<Start, &'static str> {
 }
 
 pub(in crate::cli) fn run(env: &Env, environment: &Environment, args: &ConsumeArgs) -> ExitCode {
-    super::run(env, environment, &args.common, async |context| consume(context, args).await)
+    let json = args.common.json || matches!(args.format, Some(Format::Json));
+    let common = CommonArgs { json, ..args.common.clone() };
+    super::run(env, environment, &common, async |context| consume(context, args).await)
 }
 
 /// The group of `--share`. Fails for the options that only the group's own state and settings can decide.
@@ -155,10 +189,13 @@ async fn consume(context: &Context<'_>, args: &ConsumeArgs) -> Result<(), AdminE
         decoder,
         ..ConsumerOptions::default()
     };
-    let format = LineFormat { fields: args.print.clone(), ..LineFormat::default() };
+    let layout = match &args.format {
+        Some(Format::Template(template)) => Layout::Template(template.clone()),
+        _ => Layout::Fields(LineFormat { fields: args.print.clone(), ..LineFormat::default() }),
+    };
     match share_group {
-        Some(group) => Box::pin(print_shared_records(context, group, &options, format)).await.map(drop),
-        None => print_records(context, &options, format).await.map(drop),
+        Some(group) => Box::pin(print_shared_records(context, group, &options, layout)).await.map(drop),
+        None => print_records(context, &options, layout).await.map(drop),
     }
 }
 
@@ -166,10 +203,10 @@ async fn print_shared_records(
     context: &Context<'_>,
     group: &str,
     options: &ConsumerOptions,
-    format: LineFormat,
+    layout: Layout,
 ) -> Result<u64, AdminError> {
     let client = context.connect().await?;
-    let mut printer = RecordPrinter::new(context, options, format);
+    let mut printer = RecordPrinter::new(context, options, layout);
     let interrupted = interrupted()?;
     exit_soon_after_signal()?;
     let stop = async {
@@ -196,6 +233,12 @@ async fn stdout_closed() {
 }
 
 /// How a record is printed without `--json`.
+pub(in crate::cli) enum Layout {
+    Fields(LineFormat),
+    Template(Template),
+}
+
+/// A line of fields with a separator between them.
 pub(in crate::cli) struct LineFormat {
     pub(in crate::cli) fields: Vec<Field>,
     /// Labels the numbers as Kafka's console consumer does.
@@ -223,10 +266,10 @@ impl Default for LineFormat {
 pub(in crate::cli) async fn print_records(
     context: &Context<'_>,
     options: &ConsumerOptions,
-    format: LineFormat,
+    layout: Layout,
 ) -> Result<u64, AdminError> {
     let client = context.connect().await?;
-    let mut printer = RecordPrinter::new(context, options, format);
+    let mut printer = RecordPrinter::new(context, options, layout);
     let mut consumer = Consumer::new(&client, options, &mut printer);
     let interrupted = interrupted()?;
     exit_soon_after_signal()?;
@@ -242,15 +285,17 @@ struct RecordPrinter<'a> {
     out: &'a Output,
     stdout: BufWriter<Stdout>,
     is_terminal: bool,
-    format: LineFormat,
+    layout: Layout,
     decoder: Option<&'a dyn Decoder>,
+    count: i64,
 }
 
 impl<'a> RecordPrinter<'a> {
-    fn new(context: &'a Context<'_>, options: &'a ConsumerOptions, format: LineFormat) -> RecordPrinter<'a> {
+    fn new(context: &'a Context<'_>, options: &'a ConsumerOptions, layout: Layout) -> RecordPrinter<'a> {
         let (stdout, decoder) =
             (BufWriter::with_capacity(64 << 10, io::stdout()), options.decoder.as_deref());
-        RecordPrinter { out: context.out, is_terminal: io::stdout().is_terminal(), stdout, format, decoder }
+        let is_terminal = io::stdout().is_terminal();
+        RecordPrinter { out: context.out, is_terminal, stdout, layout, decoder, count: 0 }
     }
 
     /// Reports each part that cannot be decoded. It is printed as it is stored.
@@ -271,7 +316,8 @@ impl<'a> RecordPrinter<'a> {
 impl RecordSink for RecordPrinter<'_> {
     fn write(&mut self, partition: &TopicPartition, record: &StoredRecord<'_>) -> io::Result<()> {
         let decoded = self.decode(partition, record);
-        let RecordPrinter { out, stdout, is_terminal, format, .. } = self;
+        let RecordPrinter { out, stdout, is_terminal, layout, count, .. } = self;
+        *count += 1;
         if out.is_json() {
             return match &decoded {
                 Some(decoded) => writeln!(stdout, "{}", decoded_format::to_line(partition, record, decoded)),
@@ -279,6 +325,14 @@ impl RecordSink for RecordPrinter<'_> {
             };
         }
         let json = |part: RecordPart| decoded.as_ref()?[part as usize].json().map(str::as_bytes);
+        let (key, value) = (json(RecordPart::Key).or(record.key), json(RecordPart::Value).or(record.value));
+        let format = match &*layout {
+            Layout::Fields(format) => format,
+            Layout::Template(template) => {
+                let fields = Fields { partition, record, key, value, ordinal: *count };
+                return template.write(stdout, fields, *is_terminal);
+            }
+        };
         let write_bytes = |stdout: &mut BufWriter<Stdout>, bytes: Option<&[u8]>| match bytes {
             Some(bytes) if *is_terminal => record_format::write_escaped(stdout, bytes),
             bytes => stdout.write_all(bytes.unwrap_or(format.null_literal.as_bytes())),
@@ -307,8 +361,8 @@ impl RecordSink for RecordPrinter<'_> {
                         write_bytes(stdout, value)?;
                     }
                 }
-                Field::Key => write_bytes(stdout, json(RecordPart::Key).or(record.key))?,
-                Field::Value => write_bytes(stdout, json(RecordPart::Value).or(record.value))?,
+                Field::Key => write_bytes(stdout, key)?,
+                Field::Value => write_bytes(stdout, value)?,
             }
         }
         stdout.write_all(format.line_separator.as_bytes())

@@ -12,7 +12,7 @@ use crate::admin::AdminError;
 use crate::admin::consumer::{ConsumerOptions, Start};
 use crate::cli::Environment;
 use crate::cli::commands::Context;
-use crate::cli::commands::consume::{Field, LineFormat, print_records};
+use crate::cli::commands::consume::{Field, Layout, LineFormat, print_records};
 use crate::env::Env;
 
 /// Print the records of topics
@@ -136,7 +136,7 @@ async fn consume(context: &Context<'_>, args: &Args) -> Result<(), AdminError> {
         until_end: false,
         idle_timeout: args.timeout_ms.and_then(|ms| ms.try_into().ok()).map(Duration::from_millis),
     };
-    let count = print_records(context, &options, format).await?;
+    let count = print_records(context, &options, Layout::Fields(format)).await?;
     context.out.note(&format!("Processed a total of {count} messages"));
     Ok(())
 }
