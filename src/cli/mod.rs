@@ -16,8 +16,10 @@ mod docker_variables;
 mod docker_volumes;
 mod dry_run_disk;
 mod first_process;
+mod help;
 mod info;
 mod kafka_tools;
+mod leading_options;
 pub(crate) mod local_cluster;
 pub mod logging;
 mod mend;
@@ -46,7 +48,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use ottla_setup::cli::{CliError, Environment};
 use ottla_setup::cli::{
     hide_provider_values, overrides, read_config, read_properties, read_with_provider_values, warnings,
@@ -171,7 +173,24 @@ pub(crate) struct ConfigArg {
 #[cfg(feature = "dev")]
 #[doc(hidden)]
 pub fn definition() -> clap::Command {
-    Cli::command()
+    command()
+}
+
+fn command() -> clap::Command {
+    help::group_commands(leading_options::declare(with_ls(Cli::command())))
+}
+
+/// Makes `ls` another name of every `list` below `command`.
+fn with_ls(command: clap::Command) -> clap::Command {
+    if command.get_name() == "list" { command.visible_alias("ls") } else { command.mut_subcommands(with_ls) }
+}
+
+fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut command = command();
+    let args = leading_options::move_behind_command(&command, args)
+        .map_err(|why| command.error(ErrorKind::ArgumentConflict, why))?;
+    let mut matches = command.try_get_matches_from_mut(args)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 /// Runs the command that `args` state (the program's name first) in the real world.
@@ -189,7 +208,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
     if let Some(tool) = args.first().and_then(|program| kafka_tools::find(Path::new(program))) {
         return tool(&Env::os(), &environment, args);
     }
-    let cli = match Cli::try_parse_from(args) {
+    let cli = match parse(args) {
         Ok(cli) => cli,
         Err(mut error) => {
             // An unquoted space in --add-scram or --override turns the rest of it into an argument of its own, which clap would repeat.
@@ -278,7 +297,7 @@ fn run_command(args: Vec<OsString>) -> ExitCode {
         Command::Completions { shell } => {
             // The generator panics if a write fails, so it writes to memory.
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "ottla", &mut script);
+            clap_complete::generate(shell, &mut command(), "ottla", &mut script);
             say(String::from_utf8_lossy(&script).trim_end());
             Ok(ExitCode::SUCCESS)
         }

@@ -38,6 +38,7 @@ pub(in crate::cli) struct ClusterArgs {
 #[derive(clap::Subcommand)]
 enum Action {
     /// Show the brokers and the controllers
+    #[command(visible_alias = "info")]
     Describe,
     /// Try what clients do, and list the problems; the exit status is 1 if there are any
     Health {

@@ -12,19 +12,22 @@ const DEFAULT_PROFILE: &str = "default";
 #[derive(clap::Args, Clone, Default)]
 pub(in crate::cli) struct ConnectionArgs {
     /// Brokers to connect to, separated by commas; also $OTTLA_BOOTSTRAP_SERVER [default: localhost:9092]
-    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
+    #[arg(short = 'b', long, visible_alias = "brokers", global = true, value_name = "HOST:PORT")]
+    #[arg(overrides_with = "bootstrap_server")]
     pub(in crate::cli) bootstrap_server: Option<String>,
     /// A client properties file with TLS and SASL settings
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "profile")]
+    #[arg(overrides_with = "command_config")]
     pub(in crate::cli) command_config: Option<PathBuf>,
     /// Read the client properties from ~/.config/ottla/NAME.properties; also $OTTLA_PROFILE
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, value_name = "NAME", overrides_with = "profile")]
     pub(in crate::cli) profile: Option<String>,
     /// A client property, which overrides the file
     #[arg(short = 'X', long, global = true, value_name = "KEY=VALUE")]
     pub(in crate::cli) command_property: Vec<String>,
     /// How long an operation may take [default: 30000]
     #[arg(long, global = true, value_name = "MS", value_parser = super::values::millis::<u32>)]
+    #[arg(overrides_with = "api_timeout_ms")]
     pub(in crate::cli) api_timeout_ms: Option<u32>,
     /// Kafka's tools know neither profiles nor ottla's variables.
     #[arg(skip)]

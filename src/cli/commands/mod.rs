@@ -55,7 +55,7 @@ pub(super) struct CommonArgs {
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,
     /// Print JSON instead of tables
-    #[arg(long, global = true)]
+    #[arg(long, global = true, overrides_with = "json")]
     pub(super) json: bool,
 }
 
