@@ -1,5 +1,6 @@
 """Starting, refusing to start, stopping, starting again."""
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -9,11 +10,13 @@ import pytest
 from confluent_kafka import Consumer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
-from rig import places, wire
+from rig import places, stalls, wire
 from rig.admin import answered, create_topics
 from rig.broker import READY, Broker, free_port
 from rig.load import fill
 from rig.wait import until
+
+INVITATION = "connect to PLAINTEXT://"
 
 
 def refuses(broker, *words):
@@ -56,7 +59,55 @@ def test_port_of_a_process_that_is_about_to_end(new_broker):
         taken.listen()
         one.launch()
         until("the port is waited for", lambda: "is already in use" in one.since_start())
-    until("the broker is ready", lambda: READY in one.since_start())
+        assert INVITATION not in one.since_start()
+    until("the broker is ready", lambda: READY in one.since_start() and INVITATION in one.since_start())
+
+
+def development_command(broker, *options):
+    """The HTTP listeners are off, because their default ports are the machine's."""
+    no_http = [f"-o{key}.listener=" for key in ("http", "rest", "schema.registry")]
+    return [str(places.OTTLA), "start", *no_http, *map(str, options)]
+
+
+@pytest.mark.ottla_only("it does not start without a configuration")
+@pytest.mark.parametrize("distance", [0, 1], ids=["client", "controller"])
+def test_a_development_broker_with_a_port_in_use_suggests_another(new_broker, distance):
+    one, port = new_broker("development-port", start=False), free_port(4)
+    with socket.create_server(("127.0.0.1", port + distance)):
+        began = stalls.now()
+        one.launch(development_command(one, "--port", port, "--data-dir", one.data))
+        one.port = port + distance + 1
+        gives_up(one, f"Stop the process that uses port {port + distance}, or pass --port {one.port}")
+        assert stalls.since(began) < 12, "it does not wait as long as a configured node"
+        assert INVITATION not in one.since_start() and "retrying" not in one.since_start()
+        one.start(development_command(one, "--port", one.port, "--data-dir", one.data))
+
+
+@pytest.mark.ottla_only("it does not start without a configuration")
+@pytest.mark.exclusive("the port must be released within 2 s")
+def test_a_development_broker_waits_for_a_predecessor_that_is_about_to_end(new_broker):
+    one = new_broker("development-restart", start=False)
+    one.port = free_port(2)
+    with socket.create_server(("127.0.0.1", one.port)):
+        one.launch(development_command(one, "--port", one.port, "--data-dir", one.data))
+        until("the directory is formatted, which precedes the check of the ports", (one.data / "meta.properties").exists)
+    until("the broker is ready", lambda: READY in one.since_start() or not one.alive())
+    assert one.alive(), one.since_start()
+
+
+@pytest.mark.ottla_only("it does not start without a configuration")
+def test_a_second_development_broker_starts_with_the_options_that_its_error_names(new_broker, monkeypatch):
+    first, second = new_broker("development-first", start=False), new_broker("development-second", start=False)
+    monkeypatch.setenv("XDG_DATA_HOME", str(second.dir / "user's data"))
+    first.port = free_port(4)
+    second.port = first.port + 2
+    first.start(development_command(first, "--port", first.port))
+    second.launch(development_command(second, "--port", first.port))
+    gives_up(second, "Failed to acquire lock", f"run a second broker with --port {second.port} --data-dir ")
+    second.start(development_command(second, *shlex.split(second.since_start().partition("run a second broker with ")[2])))
+    for one, value in ((first, 1), (second, 2)):
+        fill(one, "t", [str(value)])
+    assert [values(one, "t", 1) for one in (first, second)] == [[1], [2]]
 
 
 @pytest.mark.ottla_only("it needs a configuration file")
@@ -282,4 +333,5 @@ def test_help_and_wrong_arguments():
 
 
 def test_port_taken(port_taken):
-    gives_up(port_taken, port_taken.port)
+    gives_up(port_taken, port_taken.port, "change the port in the setting listeners")
+    assert INVITATION not in port_taken.since_start() and "--port" not in port_taken.since_start()

@@ -96,6 +96,7 @@ pub(super) fn run(
             format!("[KafkaServer id={}] started", setup.config.node_id),
         ],
         console: ConsoleLocation::new(&environment),
+        development_port: None,
     };
     start::run_node(env, &setup, &announcement)
 }

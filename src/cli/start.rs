@@ -3,6 +3,8 @@
 //! With `--config`, the node has the settings of that file and of the overrides. Without it, the node is a single broker on
 //! localhost:9092 that formats its own directory. [`prepare`] reports any mistake in one line, before the node runs.
 
+mod ports;
+
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ pub use ottla_setup::cli::start::{StartArgs, prepare};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(super) use self::ports::CHANGE_LISTENERS;
 use super::docker_addresses::{self, ConsoleLocation};
 use super::format::java_date;
 use super::runtime::build_runtime;
@@ -53,13 +56,15 @@ const VITAL_THREADS: usize = 2;
 pub(super) fn run(env: &Env, args: &StartArgs, environment: &Environment) -> Result<ExitCode, CliError> {
     super::logging::init(args.log.as_deref(), environment, Arc::clone(&env.clock))
         .map_err(CliError::Other)?;
-    let setup = prepare(env, args, environment)?;
+    let development_port = ports::development_port(args);
+    let setup = prepare(env, args, environment)
+        .map_err(|error| ports::advise_second_broker(env, error, development_port))?;
     docker_addresses::record_listeners(&*env.disk, environment, &setup.config);
     let console = ConsoleLocation::new(environment);
-    run_node(env, &setup, &Announcement { console, ..Announcement::default() })
+    run_node(env, &setup, &Announcement { console, development_port, ..Announcement::default() })
 }
 
-/// What a node in a container prints in addition to, or in place of, the usual lines.
+/// What a node in a container or a development broker prints in addition to, or in place of, the usual lines.
 #[derive(Default)]
 pub(super) struct Announcement {
     /// The data is removed with the container.
@@ -67,6 +72,8 @@ pub(super) struct Announcement {
     /// Lines that are logged when the node is ready.
     pub(super) ready_lines: Vec<String>,
     pub(super) console: ConsoleLocation,
+    /// The client port, if `--port` can change it.
+    pub(super) development_port: Option<u16>,
 }
 
 /// Runs the node of `setup` until it is told to stop.
@@ -136,12 +143,16 @@ async fn serve(env: &Env, setup: &Setup, announcement: &Announcement) -> Result<
     if cfg!(debug_assertions) {
         banner.push_str(UNOPTIMISED_BUILD);
     }
-    super::logging::banner(&banner);
+    let start = async {
+        ports::wait_until_free(env, &setup.config, announcement.development_port).await?;
+        super::logging::banner(&banner);
+        Node::start(env, setup).await.map_err(|e| CliError::Other(e.to_string()))
+    };
     let node = tokio::select! {
         biased;
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-        started = Node::start(env, setup) => started.map_err(|e| CliError::Other(e.to_string()))?,
+        started = start => started?,
     };
     if setup.config.advertised_listeners.iter().any(|endpoint| endpoint.port == 0) {
         // The banner could not know it yet.
