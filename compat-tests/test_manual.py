@@ -5,8 +5,9 @@ An HTML comment on the line before a block changes how it is treated:
 - `<!-- output -->`: each line of the block must appear in the output of the block before it.
 - `<!-- not run: REASON -->`: the block cannot run here. Any other block must be shell or Python, and must succeed.
 
-The examples run with two substitutions: free ports replace 8082 and 9092 to 9094, and the binary under test replaces `cargo run --all-features --`.
-A block that starts a server first stops the previous one, as the pages tell the reader to do.
+The examples run with three substitutions: free ports replace 8082 and 9092 to 9094, the binary under test replaces `cargo run --all-features --`,
+and the process id of a cluster's node 1 replaces `PID`. A block that starts a server first stops the previous ones, as the pages tell the reader
+to do, unless it restarts a node of the cluster with `--config`.
 """
 
 import os
@@ -51,10 +52,10 @@ def examples(page):
 
 
 class Reader:
-    """A user's terminals: an empty home directory, the tools on the PATH, and at most one server."""
+    """A user's terminals: an empty home directory, the tools on the PATH, and the servers that run in them."""
 
     def __init__(self, home):
-        self.home, self.log, self.server = home, home / "server.log", None
+        self.home, self.servers = home, []
         self.port = free_port(6)  # Three brokers and three controllers.
         self.rest_port = free_port()
         tools = home / "bin"
@@ -73,9 +74,16 @@ class Reader:
     def follow(self, example):
         code = re.sub(r"\b909([234])\b", lambda port: str(self.port + int(port[1]) - 2), example.code)
         code = code.replace("cargo run --all-features --", "ottla").replace("localhost:8082", f"localhost:{self.rest_port}")
-        if server := SERVER.match(code):
+        if code.startswith("ottla start --config"):
+            output = self.start(shlex.split(code), READY)
+        elif server := SERVER.match(code):
+            self.stop()
             rest = ["-o", f"rest.listener=127.0.0.1:{self.rest_port}", "-o", "rest.listener.fallback=false"] if server[1] == "start" else []
-            output = self.start([*shlex.split(code, comments=True), *rest], READY_LINES[server[1]])
+            output = self.start([*shlex.split(code, comments=True), *rest, "--port", str(self.port)], READY_LINES[server[1]])
+        elif re.search(r"\bPID\b", code):
+            _, log = self.servers[0]
+            output = self.run(example.language, code.replace("PID", re.search(r"Process ids: node 1 is (\d+)", log.read_text())[1]))
+            until("node 1 has exited", lambda: "node 1 exited" in log.read_text())
         else:
             output = self.run(example.language, code)
         for line in example.expected:
@@ -93,32 +101,35 @@ class Reader:
         return done.stdout
 
     def start(self, command, ready):
-        self.stop()
-        with self.log.open("w") as log:
-            self.server = subprocess.Popen(
-                [*DIES_WITH_US, *command, "--port", str(self.port)],
+        log = self.home / f"server-{len(self.servers)}.log"
+        with log.open("w") as out:
+            server = subprocess.Popen(
+                [*DIES_WITH_US, *command],
                 cwd=self.home,
                 env=self.env,
                 stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
+                stdout=out,
+                stderr=out,
                 start_new_session=True,
             )
-        until(f"{command} is ready", lambda: ready in self.log.read_text() or self.server.poll() is not None, 120)
-        assert self.server.poll() is None, self.log.read_text()
-        return self.log.read_text()
+        self.servers.append((server, log))
+        until(f"{command} is ready", lambda: ready in log.read_text() or server.poll() is not None, 120)
+        assert server.poll() is None, log.read_text()
+        return log.read_text()
 
     def stop(self):
-        """Presses Ctrl-C, which must shut the server down cleanly."""
-        if self.server:
-            os.killpg(self.server.pid, signal.SIGINT)
-            assert self.server.wait(120) == 0, self.log.read_text()
-            self.server = None
+        """Presses Ctrl-C in each terminal, which must shut the servers down cleanly."""
+        for server, _ in self.servers:
+            os.killpg(server.pid, signal.SIGINT)
+        for server, log in self.servers:
+            assert server.wait(120) == 0, log.read_text()
+        self.servers.clear()
 
     def close(self):
-        if self.server and self.server.poll() is None:
-            os.killpg(self.server.pid, signal.SIGKILL)
-            self.server.wait()
+        for server, _ in self.servers:
+            if server.poll() is None:
+                os.killpg(server.pid, signal.SIGKILL)
+                server.wait()
 
 
 @pytest.fixture
@@ -146,7 +157,8 @@ def test_the_readme_works(reader):
 
 @pytest.mark.ottla_only("the examples start ottla")
 def test_the_getting_started_guide_works(reader):
-    assert READY_LINES["dev-cluster"] in follow(reader, "docs/guides/getting-started.md")
+    output = follow(reader, "docs/guides/getting-started.md")
+    assert READY_LINES["dev-cluster"] in output and output.count("still writable\n") == 2, output
 
 
 @pytest.mark.curl
@@ -160,6 +172,7 @@ def test_bash_completes_commands_and_options(reader):
     complete = 'source <(ottla completions bash); COMP_WORDS=({0}); COMP_CWORD={1}; _ottla ottla "${{COMP_WORDS[-1]}}" x; echo "${{COMPREPLY[@]}}"'
     assert reader.run("sh", complete.format("ottla top", 1)) == "topics\n"
     assert reader.run("sh", complete.format("ottla topics create --parti", 3)) == "--partitions\n"
+    assert reader.run("sh", complete.format("ottla -b kafka-1 topics l", 4)) == "list ls\n"
 
 
 @pytest.mark.parametrize(

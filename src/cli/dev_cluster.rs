@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::local_cluster::process::{send_signal, start_command};
 use super::local_cluster::secure::Credentials;
 use super::local_cluster::{NODES_MAX, Topology, props};
-use super::start::{CONSOLE_LINE, REGISTRY_LINE, REST_LINE};
+use super::start::{CHANGE_LISTENERS, CONSOLE_LINE, REGISTRY_LINE, REST_LINE};
 use super::{CliError, Environment, overrides, read_config, say};
 use crate::schema::message_text;
 use crate::config::{Props, file, rest, schema_registry};
@@ -277,10 +277,12 @@ async fn supervise(
     let mut nodes = JoinSet::new();
     let stops = watch::Sender::new(());
     let has_failed = Arc::new(AtomicBool::new(false));
+    let mut pids = Vec::new();
     for member in members {
         let mut child = start(member, cluster_id, args)?;
         let pid = child.id().unwrap_or_default();
         say(&format!("  node {}  pid {pid}  {}", member.id, place(member)));
+        pids.push(format!("node {} is {pid}", member.id));
         if let Some(out) = child.stdout.take() {
             nodes.spawn(forward(member.id, out, lines.clone()));
         }
@@ -328,6 +330,7 @@ async fn supervise(
                 say(&format!("[{id}] {line}"));
                 let failure = START_FAILURES.iter().find_map(|(start, words)| Some((words, line.strip_prefix(start)?)));
                 if let Some((words, cause)) = failure.filter(|_| start_failure.is_none()) {
+                    let cause = cause.replace(CHANGE_LISTENERS, "create a cluster with another --port and --data-dir");
                     start_failure = Some(format!("Node {id} {words} {cause}"));
                     // The cluster would never be complete.
                     stops.send_replace(());
@@ -345,6 +348,8 @@ async fn supervise(
                         say(&Credentials::in_dir(&args.data_dir).instructions(&topology(args)));
                     }
                     addresses.iter().for_each(|line| say(line));
+                    // The nodes' logs have scrolled the first lines off the screen.
+                    say(&format!("Process ids: {}", pids.join(", ")));
                     say(&format!("The cluster serves: --bootstrap-server {}", topology(args).bootstrap_servers()));
                 }
             }
