@@ -1,64 +1,16 @@
 """Kafka Connect: a worker that is killed copies every line of a file once, and MirrorMaker 2 takes a topic and a group to another broker."""
-import json
-import subprocess
-import urllib.error
-import urllib.request
-
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from rig.admin import admin_at, answered, committed, create_topics
-from rig.broker import free_port, kafka_command
+from rig.connect import DISTRIBUTED, Worker
 from rig.load import fill, records
-from rig.process import DIES_WITH_US
-from rig.wait import until
 
 pytestmark = pytest.mark.java
 
 # Of the topics that Connect makes for itself.
 REPLICAS = {f"{kind}.storage.replication.factor": 1 for kind in ("config", "offset", "status")}
-
-
-class Worker:
-    """A JVM that runs connectors, from `with` on until its end. What it says lies beside the broker's log."""
-
-    def __init__(self, broker, main, properties):
-        self.port, self.out, config = free_port(), broker.dir / "connect.log", broker.dir / "connect.properties"
-        properties = {"plugin.discovery": "service_load", "listeners": f"http://127.0.0.1:{self.port}", **REPLICAS, **properties}
-        config.write_text("".join(f"{k}={v}\n" for k, v in properties.items()))
-        self.command = [*DIES_WITH_US, *kafka_command("-Xmx512M", main, str(config))]
-
-    def __enter__(self):
-        with open(self.out, "ab") as out:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
-        return self
-
-    def __exit__(self, *_):
-        """kill -9."""
-        self.process.kill()
-        self.process.wait()
-
-    def until(self, what, condition):
-        def met():
-            assert self.process.poll() is None, f"the worker ended with {self.process.returncode}:\n{self.out.read_text()[-4000:]}"
-            return condition()
-
-        return until(what, met, 180)
-
-    def connect(self, name, connector, **config):
-        body = json.dumps({"connector.class": connector, **{k.replace("_", "."): str(v) for k, v in config.items()}}).encode()
-        request = urllib.request.Request(f"http://127.0.0.1:{self.port}/connectors/{name}/config", body, {"Content-Type": "application/json"}, method="PUT")
-
-        def taken():
-            try:
-                return urllib.request.urlopen(request, timeout=60).status
-            except urllib.error.HTTPError as e:
-                assert e.code != 400, e.read()  # the others pass: it is about to start, or to rebalance
-            except OSError:
-                pass  # it does not listen yet
-
-        self.until(f"{name} is taken", taken)
 
 
 def config_of(broker, topic):
@@ -76,8 +28,8 @@ def test_a_worker_that_is_killed_copies_each_line_once(new_broker, tools, tmp_pa
     source.write_text("\n".join([*wanted, "-" * 2000]))
     internal = {f"{kind}.storage.topic": f"connect-{kind}" for kind in ("config", "offset", "status")}
     soon_missed = {"session.timeout.ms": 6000, "consumer.session.timeout.ms": 6000, "scheduled.rebalance.max.delay.ms": 0}
-    worker = Worker(broker, "org.apache.kafka.connect.cli.ConnectDistributed", {
-        "bootstrap.servers": broker.bootstrap, "group.id": "connect", "exactly.once.source.support": "enabled", **internal, **soon_missed,
+    worker = Worker(broker.dir, DISTRIBUTED, {
+        "bootstrap.servers": broker.bootstrap, "group.id": "connect", "exactly.once.source.support": "enabled", **internal, **soon_missed, **REPLICAS,
         **{f"{what}.converter": "org.apache.kafka.connect.storage.StringConverter" for what in ("key", "value")}})
     with worker:
         worker.connect("sink", "FileStreamSink", topics="lines", file=sink, consumer_override_isolation_level="read_committed")
@@ -103,10 +55,10 @@ def test_mirror_maker_takes_a_topic_and_a_group_along(new_broker):
     consumer.close()
     every_second = {f"{what}.interval.seconds": 1 for what in ("emit.checkpoints", "sync.group.offsets", "sync.topic.configs")}
     one_replica = {f"{what}replication.factor": 1 for what in ("", "offset-syncs.topic.", "checkpoints.topic.", "heartbeats.topic.")}
-    with Worker(there, "org.apache.kafka.connect.mirror.MirrorMaker", {
+    with Worker(there.dir, "org.apache.kafka.connect.mirror.MirrorMaker", {
             "clusters": "here,there", "here.bootstrap.servers": here.bootstrap, "there.bootstrap.servers": there.bootstrap, "here->there.enabled": "true",
             "topics": "orders", "groups": "billing", "sync.group.offsets.enabled": "true", "emit.heartbeats.enabled": "false", **every_second, **one_replica,
-            "there.plugin.discovery": "service_load", "there.offset.flush.interval.ms": 500}) as worker:
+            "there.plugin.discovery": "service_load", "there.offset.flush.interval.ms": 500, **REPLICAS}) as worker:
         worker.until("the group is there", lambda: committed(there, "billing", "here.orders") == {0: 150, 1: 200})
         found = [(message.partition(), int(message.value())) for message in records(there, "here.orders")]
         assert sorted(found) == [(0, n) for n in range(100, 400, 2)] + [(1, n) for n in range(1, 400, 2)]
