@@ -229,6 +229,18 @@ pub(crate) fn maven_class_path(name: &str) -> Result<String, String> {
     Ok(jars.trim().to_owned())
 }
 
+/// Installs the connectors in `compat-tests/connect/pom.xml` under `connect/plugins`.
+pub(crate) fn connect_plugins() -> Result<(), String> {
+    need(&["java", "mvn"], &["default-jdk-headless", "maven"])?;
+    let (pom, dir) = ("compat-tests/connect/pom.xml", compat().join("connect"));
+    once("connect", &[PathBuf::from(pom)], &dir.join("plugins"), || {
+        // Maven would leave the jars of other versions beside the new ones.
+        let _ = std::fs::remove_dir_all(&dir);
+        let out = format!("-Dconnect.directory={}", dir.display());
+        quietly(command("mvn", &["-q", "-B", "-f", pom, "package", &out])).map(drop)
+    })
+}
+
 fn java() -> Result<(), String> {
     let (jars, classes) = (kafka_class_path()?, compat().join("java-classes"));
     build_java_messages()?;

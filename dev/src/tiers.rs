@@ -18,17 +18,19 @@ pub(crate) const RUNBOOKS: &str = "runbooks_*.py";
 pub(crate) const LONG_MIRRORING: &str = "mirroring_*.py";
 pub(crate) const PACKAGES: &str = "packages_*.py";
 pub(crate) const HELM_CHART: &str = "helm_chart.py";
+pub(crate) const CONNECT_PIPELINES: &str = "connect_pipelines.py";
 pub(crate) const MIXED_RELEASES: &str = "mixed_releases.py";
 pub(crate) const REHEARSAL: &str = "rehearsal.py";
 
 /// The first pattern that matches a file of `compat-tests/` gives its tier.
-const PYTHON_FILES: [(&str, Tier); 8] = [
+const PYTHON_FILES: [(&str, Tier); 9] = [
     (SMOKE, Tier::Quick),
     (CLIENTS, Tier::Full),
     (RUNBOOKS, Tier::All),
     (LONG_MIRRORING, Tier::All),
     (PACKAGES, Tier::All),
     (HELM_CHART, Tier::All),
+    (CONNECT_PIPELINES, Tier::All),
     (MIXED_RELEASES, Tier::All),
     (REHEARSAL, Tier::All),
 ];

@@ -15,6 +15,9 @@ use crate::{
 const KUBERNETES: [(&str, &str); 3] =
     [("kubernetes-helm", "4.2.0"), ("kubernetes-server", "1.34.3"), ("etcd", "3.4.16")];
 
+/// `compat-tests/rig/postgres.py` names the same version.
+const POSTGRESQL_VERSION: &str = "18.6";
+
 /// Returns the results of the fuzz targets, and adds the others to `checks`.
 pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tally) -> Tally {
     let (fuzzed, shipped) = std::thread::scope(|scope| {
@@ -26,6 +29,7 @@ pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tal
         checks.merge(phases.run("long mirroring tests", || long_mirroring_tests(plan)));
         checks.merge(phases.run("test packages", || python::run(plan, &plan.binary(), tiers::PACKAGES, &[])));
         checks.merge(phases.run("Helm chart", || helm_chart(plan)));
+        checks.merge(phases.run("Connect pipelines", || connect_pipelines(plan)));
         let counts = phases.run("instruction counts", instruction_counts::check);
         checks.merge(Tally::of([("instruction counts", counts)]));
         let shipped = phases.run("build as shipped", build_as_shipped);
@@ -61,6 +65,19 @@ fn helm_chart(plan: &Plan) -> Tally {
     {
         Ok(()) => python::run(plan, &plan.binary(), tiers::HELM_CHART, &[]),
         Err(why) => Tally::of([("Helm chart", Outcome::Skipped(why))]),
+    }
+}
+
+/// Installs the connectors, PostgreSQL and pyiceberg, and runs the pipelines of the Kafka Connect guide.
+fn connect_pipelines(plan: &Plan) -> Tally {
+    let installed = install::connect_plugins()
+        .and_then(|()| conda::install("postgresql", POSTGRESQL_VERSION, &[]))
+        .and_then(|_| {
+            install::python_environment("pyiceberg-venv", &["compat-tests/connect/requirements.txt"])
+        });
+    match installed {
+        Ok(()) => python::run(plan, &plan.binary(), tiers::CONNECT_PIPELINES, &[]),
+        Err(why) => Tally::of([("Connect pipelines", Outcome::Skipped(why))]),
     }
 }
 
