@@ -1,6 +1,7 @@
 """The load of the librdkafka scenarios of `cargo dev bench`: idempotent producers at a fixed rate, and a consumer group that reads along.
 
 It prints `start` and `stop` around the measured window, and then its results as one JSON object. A lost record or a client error fails it.
+The rounds of a warm-up run it again on the same topic and group.
 """
 import argparse
 import json
@@ -25,6 +26,7 @@ class Load:
         for consumer in self.consumers:
             consumer.subscribe([TOPIC])
         self.sent = self.consumed = 0
+        self.created = time.monotonic()
         self.window = (float("inf"), float("inf"))
         self.latencies: list[float] = []
 
@@ -43,7 +45,8 @@ class Load:
                 due = json.loads(message.value() or b"")["due"]
                 if self.window[0] <= due < self.window[1]:
                     self.latencies.append(time.monotonic() - due)
-                self.consumed += 1
+                # A record of an earlier round whose commit failed must not hide a lost one.
+                self.consumed += due >= self.created
         time.sleep(0.001)
 
     def run(self, rate: int, start: float, seconds: float) -> None:
@@ -79,7 +82,8 @@ def main() -> None:
     deadline = time.monotonic() + TIMEOUT_S
     while len(admin.list_topics(timeout=TIMEOUT_S).brokers) < args.replicas and time.monotonic() < deadline:
         time.sleep(0.1)
-    admin.create_topics([NewTopic(TOPIC, args.partitions, args.replicas)])[TOPIC].result(TIMEOUT_S)
+    if TOPIC not in admin.list_topics(timeout=TIMEOUT_S).topics:
+        admin.create_topics([NewTopic(TOPIC, args.partitions, args.replicas)])[TOPIC].result(TIMEOUT_S)
     load = Load(args.bootstrap)
     load.catch_up()
     load.run(args.rate, time.monotonic(), args.warmup)

@@ -26,7 +26,7 @@ const LOADS: [(&str, &[&str]); 7] = [
     ("repl3-small --warmup 2 --seconds 5", SMALL),
     ("produce-max --warmup 2 --seconds 4", LARGE),
     ("produce-max --partitions 300 --batch-bytes 40000 --sync-delay-ms 1 --warmup 3 --seconds 4", LARGE),
-    ("fetch --gigabytes 1", &["hot_mb_s", "cold_mb_s", "hot_cpu_s_per_gb", "anon_mib"]),
+    ("fetch --warmup 0 --gigabytes 1", &["hot_mb_s", "cold_mb_s", "hot_cpu_s_per_gb", "anon_mib"]),
     ("recovery --gigabytes 1", &["ready_s", "anon_mib"]),
     (
         "production --sync-delay-ms 1 --warmup 12 --seconds 30",

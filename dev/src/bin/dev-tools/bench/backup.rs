@@ -43,7 +43,7 @@ const TARGETS: [(&str, f64, f64); 5] = [
 
 /// Returns false if the median of a figure misses its target.
 pub(super) fn run(args: &Args) -> io::Result<bool> {
-    let (site, about) = (args.site(false)?, about(args, Duration::ZERO, &[Kind::Ottla]));
+    let (site, about) = (args.site(false)?, about(args, Some(Duration::ZERO), &[Kind::Ottla]));
     println!("{about}");
     let (counts, gigabytes) =
         if args.quick { (QUICK_PARTITIONS, QUICK_GIGABYTES) } else { (PARTITIONS, GIGABYTES) };

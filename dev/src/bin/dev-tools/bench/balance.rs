@@ -40,7 +40,7 @@ const TARGETS: [(&str, f64); 4] =
 
 /// Returns false if the median of a ratio misses its target.
 pub(super) fn run(args: &Args) -> io::Result<bool> {
-    let (site, about) = (args.site(false)?, about(args, Duration::ZERO, &[Kind::Ottla]));
+    let (site, about) = (args.site(false)?, about(args, Some(Duration::ZERO), &[Kind::Ottla]));
     println!("{about}");
     let (mut all, mut results) = (Runs { kind: Kind::Ottla, runs: Vec::new() }, Map::new());
     for turn in 1..=args.runs {

@@ -15,7 +15,7 @@ use ottla::schema::api::{
 use ottla::schema::text;
 
 use super::broker::Broker;
-use super::client::{Client, PRODUCE_VERSION, until};
+use super::client::{Client, PRODUCE_VERSION, Topic, until};
 use super::frames::{Shape, batch};
 use super::load::produce::Node;
 
@@ -95,8 +95,14 @@ impl Cluster {
     }
 
     pub(super) fn create_topic(&self, partitions: i32) -> io::Result<()> {
-        self.create_named_topic(TOPIC, partitions, REPLICAS)?;
-        self.wait_for_full_isrs(partitions)
+        self.create_only_topic(TOPIC, partitions).map(drop)
+    }
+
+    /// Creates a topic of three replicas in a cluster that has no other, and waits for full ISRs.
+    pub(super) fn create_only_topic(&self, name: &str, partitions: i32) -> io::Result<Topic> {
+        self.create_named_topic(name, partitions, REPLICAS)?;
+        self.wait_for_full_isrs(partitions)?;
+        Ok(Topic { name: name.to_owned(), partitions })
     }
 
     pub(super) fn create_named_topic(&self, name: &str, partitions: i32, replicas: i16) -> io::Result<()> {

@@ -1,8 +1,9 @@
 //! The kernel's counters of block I/O. A counter is NaN where the kernel has none, which the report shows as missing.
 
+use std::io;
 use std::path::Path;
 
-use rustix::fs::{major, minor, stat};
+use rustix::fs::{major, minor, stat, statvfs};
 
 /// The unit of the kernel's statistics, whatever the device's sector size.
 const SECTOR_BYTES: f64 = 512.0;
@@ -38,6 +39,12 @@ impl DeviceWrites {
 pub(super) fn bytes_read(pid: u32) -> f64 {
     let counters = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     number(counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")))
+}
+
+/// Returns the disk space that is available in the file system of `path`.
+pub(super) fn free_bytes(path: &Path) -> io::Result<f64> {
+    let space = statvfs(path)?;
+    Ok(space.f_bavail as f64 * space.f_frsize as f64)
 }
 
 fn number(text: Option<&str>) -> f64 {

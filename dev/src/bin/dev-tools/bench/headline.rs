@@ -12,7 +12,7 @@ use super::broker::{Kind, Site};
 use super::chart::{self, Bar, Group};
 use super::report::{self, Spread, number};
 use super::scenario::Metrics;
-use super::{Args, chosen, once, published};
+use super::{Args, chosen, once, published, warm_up};
 use crate::process::root;
 
 const RESULTS: &str = "benches/headline.json";
@@ -61,33 +61,34 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
         ));
     }
     let site = args.site(true)?;
-    let about = format!(
-        "{} Runs of each: {}, alternating, after {} s of warm-up.",
-        published::origin(&site)?,
-        args.runs,
-        args.warmup().as_secs_f64()
-    );
-    let mut results = Map::from_iter([("about".to_owned(), json!(about))]);
+    let origin = published::origin(&site)?;
+    let (mut results, mut warm_ups) = (Map::new(), Vec::new());
     for (name, measures) in MEASURES {
         let scenario = chosen(&[(*name).to_owned()])?[0];
         let mut rounds = Vec::new();
         for round in 1..=args.runs {
-            let run = |label: &str, kind: Kind, site: &Site| {
-                let metrics = once(scenario, &args.cx(kind, site))?;
+            let mut run = |label: &str, kind: Kind, site: &Site| {
+                let cx = args.cx(kind, site);
+                let metrics = once(scenario, &cx)?;
+                warm_ups.extend(cx.warmup.outcomes());
                 println!("{name} {label} {round}: {}", report::run_line(scenario, &metrics));
                 io::Result::Ok(metrics)
             };
-            let in_mode = |mode: &str| {
+            let kafka = run("kafka", Kind::Kafka, &site)?;
+            let mut in_mode = |mode: &str| {
                 let mut site = site.clone();
                 site.set.push((None, "acks.all.durability".to_owned(), mode.to_owned()));
                 run(mode, Kind::Ottla, &site)
             };
-            rounds.push([run("kafka", Kind::Kafka, &site)?, in_mode(MODES[0])?, in_mode(MODES[1])?]);
+            rounds.push([kafka, in_mode(MODES[0])?, in_mode(MODES[1])?]);
         }
         results.insert((*name).to_owned(), ratios(measures, &rounds));
     }
+    let warm_up = warm_up::summary(args.warmup(), &warm_ups);
+    let about = format!("{origin} Runs of each: {}, alternating, after {warm_up}.", args.runs);
+    results.insert("about".to_owned(), json!(about));
     let results = Value::Object(results);
-    println!("\n{}", table(&rows(&results)?));
+    println!("\n{}\n{about}", table(&rows(&results)?));
     if args.quick {
         println!("quick: nothing was published");
         return Ok(true);

@@ -25,8 +25,10 @@ mod published;
 mod report;
 mod scale;
 mod scenario;
+mod scratch;
 mod sites;
 mod sync_delay;
+mod warm_up;
 
 use std::io;
 use std::path::PathBuf;
@@ -43,10 +45,8 @@ use overrides::Overrides;
 use report::Runs;
 use scenario::{ALL, Cx, Metrics, Scenario};
 use sync_delay::SyncDelay;
+use warm_up::WarmUp;
 
-/// Seconds until a JVM has compiled what it runs; less flatters whoever has no need of it.
-const WARMUP_S: f64 = 30.0;
-const QUICK_WARMUP_S: f64 = 2.0;
 /// Below the ports that the system gives to clients, so that a broker finds its own again when it is
 /// restarted.
 const PORT: u16 = 28_092;
@@ -65,7 +65,7 @@ pub(crate) struct Args {
     /// Runs of each broker
     #[arg(long, default_value_t = 1, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     runs: usize,
-    /// Seconds of load before the clock starts (30, quick: 2)
+    /// Seconds of load before the clock starts (default: until the rate is flat, 60 to 300; quick: 2)
     #[arg(long)]
     warmup: Option<f64>,
     /// Seconds of the measured window, where a scenario has one
@@ -119,9 +119,9 @@ impl Args {
         clap::FromArgMatches::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)
     }
 
-    fn warmup(&self) -> Duration {
-        let usual = if self.quick { QUICK_WARMUP_S } else { WARMUP_S };
-        Duration::from_secs_f64(self.warmup.unwrap_or(usual))
+    /// Returns `None` if the warm-up lasts until the rate is flat.
+    fn warmup(&self) -> Option<Duration> {
+        self.warmup.map(Duration::from_secs_f64).or(self.quick.then_some(warm_up::QUICK))
     }
 
     /// The brokers to run. The last is compared with each of the others.
@@ -160,7 +160,7 @@ impl Args {
         Cx {
             kind,
             site,
-            warmup: self.warmup(),
+            warmup: WarmUp::new(self.warmup(), self.quick),
             window,
             gigabytes: self.gigabytes,
             overrides: *self.overrides,
@@ -250,7 +250,7 @@ fn property(text: &str) -> io::Result<(Option<Kind>, String, String)> {
 }
 
 /// What a reader of the numbers must know.
-fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
+fn about(args: &Args, warmup: Option<Duration>, kinds: &[Kind]) -> Value {
     let says = |program: PathBuf, argument: &str| {
         let mut command = Command::new(program);
         command.arg(argument);
@@ -260,7 +260,8 @@ fn about(args: &Args, warmup: Duration, kinds: &[Kind]) -> Value {
         "at_unix_s": SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()),
         "processors": std::thread::available_parallelism().map_or(1, usize::from),
         "runs": args.runs,
-        "warmup_s": warmup.as_secs_f64(),
+        "warmup_s": warmup.map_or(warm_up::MIN_S, |it| it.as_secs_f64()),
+        "warmup_until_flat": warmup.is_none(),
         "quick": args.quick,
         "set": args.set,
         "overrides": args.overrides,
@@ -318,7 +319,9 @@ fn alternate(scenario: &Scenario, args: &Args, site: &Site) -> Vec<Runs> {
 /// One run, alone on the machine as far as others keep to the same lock.
 fn once(scenario: &Scenario, cx: &Cx<'_>) -> io::Result<Metrics> {
     let _locked = lock_machine()?;
-    (scenario.run)(cx)
+    let mut metrics = (scenario.run)(cx)?;
+    cx.warmup.report(&mut metrics);
+    Ok(metrics)
 }
 
 /// Locks the file that `BENCH_LOCK` names, if it is set.
@@ -365,6 +368,8 @@ mod tests {
             "produce-max"
         ));
         assert!(applies("--partitions 1000 --rate 100", "production"));
+        assert!(applies("--record-bytes 100 --partitions 16", "curve"));
+        assert!(!applies("--record-bytes 100", "produce-max"));
         assert!(applies("--quick", "headline"));
         assert!(!applies("--partitions 1", "headline"));
         assert!(!applies("--in-flight 5", "production"));

@@ -22,6 +22,9 @@ pub(crate) struct Overrides {
     /// Records per second
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000_000))]
     pub(super) rate: Option<u32>,
+    /// Size of a record's value
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(9..=8192))]
+    pub(super) record_bytes: Option<u16>,
 }
 
 impl Overrides {
@@ -29,7 +32,7 @@ impl Overrides {
     pub(super) fn check(&self, scenario: &str) -> io::Result<()> {
         let is_one_of = |prefixes: &[&str]| prefixes.iter().any(|prefix| scenario.starts_with(prefix));
         let saturates = is_one_of(&["produce-", "repl3-"]);
-        let is_paced = is_one_of(&["production", "lagging-consumer", "fixed-rate"]);
+        let is_paced = is_one_of(&["production", "lagging-consumer", "fixed-rate", "large-log"]);
         let options = [
             ("--partitions", self.partitions.is_some(), saturates || is_paced || scenario == "curve"),
             (
@@ -40,6 +43,7 @@ impl Overrides {
             ("--in-flight", self.in_flight.is_some(), saturates || scenario == "sites"),
             ("--batch-bytes", self.batch_bytes.is_some(), is_one_of(&["produce-max", "repl3-max", "sites"])),
             ("--rate", self.rate.is_some(), is_paced),
+            ("--record-bytes", self.record_bytes.is_some(), is_one_of(&["curve", "fixed-rate"])),
         ];
         match options.into_iter().find(|(_, is_given, applies)| *is_given && !applies) {
             Some((option, ..)) => Err(io::Error::other(format!("{option} does not apply to {scenario}"))),

@@ -32,7 +32,7 @@ pub(super) fn run(args: &Args) -> io::Result<bool> {
     let site = args.site(false)?;
     let baseline = args.baseline.clone().map(|path| ("baseline", path));
     let binaries: Vec<_> = baseline.into_iter().chain([("ottla", ottla_binary())]).collect();
-    let about = about(args, settling_time(args), &[Kind::Ottla]);
+    let about = about(args, Some(settling_time(args)), &[Kind::Ottla]);
     println!("{about}");
     let (mut meets_targets, mut results) = (true, Map::new());
     for &count in &args.brokers {

@@ -4,6 +4,7 @@ mod counts;
 pub(super) mod fixed_rate;
 mod groups;
 mod lagging;
+mod large_log;
 mod librdkafka;
 mod memory;
 mod production;
@@ -18,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use ottla::wire::compress::Codec;
 use rustix::fs::{Advice, fadvise, fdatasync};
+use rustix::net::sockopt::set_socket_linger;
 
 use super::broker::{Broker, Kind, Site};
 use super::client::{Client, Topic, create, offsets_of, until, wait_for};
@@ -28,7 +30,9 @@ use super::load::produce::{Node, Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
 use super::measure::{Histogram, Usage, Window};
 use super::overrides::Overrides;
+use super::scratch::DELETE_PROMPTLY;
 use super::sites::SitesOptions;
+use super::warm_up::{LEAD_IN, Round, WarmUp};
 
 /// Named numbers of one run, in the order they are shown.
 #[derive(Clone, Debug, Default)]
@@ -73,7 +77,7 @@ impl Metrics {
 pub(crate) struct Cx<'a> {
     pub(crate) kind: Kind,
     pub(crate) site: &'a Site,
-    pub(crate) warmup: Duration,
+    pub(crate) warmup: WarmUp,
     /// Length of the measured window, where the command line says so.
     pub(crate) window: Option<Duration>,
     /// Gigabytes of data, where the command line says so.
@@ -90,7 +94,7 @@ impl Cx<'_> {
     }
 
     fn seconds(&self, usual: u64) -> Until {
-        Until::Time { warmup: self.warmup, window: self.window(usual) }
+        Until::Time { warmup: self.warmup.fixed_time(), window: self.window(usual) }
     }
 
     fn partitions(&self, default: i32) -> i32 {
@@ -280,6 +284,7 @@ pub(crate) const ALL: &[Scenario] = &[
         run: partitions,
     },
     fixed_rate::FIXED_RATE,
+    large_log::LARGE_LOG,
     lagging::CONSUMER,
     transactions::ONE_PRODUCER,
     queue::ONE_WORKER,
@@ -323,19 +328,55 @@ fn load(
     (connections, in_flight): (usize, usize),
     until: Until,
 ) -> io::Result<Produced> {
-    let plan = produce_load::Plan { shape, connections, in_flight, until };
-    produce_load::run(&[only_node(broker, topic)], topic, &plan)
+    run_plan(broker, topic, &produce_load::Plan { shape, connections, in_flight, until })
 }
 
 fn only_node(broker: &Broker, topic: &Topic) -> Node {
     Node { address: broker.address(), pid: broker.pid(), partitions: (0..topic.partitions).collect() }
 }
 
+/// Warms up with rounds of `plan`, which `run` runs. Returns the plan with the lead-in that remains.
+pub(super) fn warm_up_with(
+    cx: &Cx<'_>,
+    lead_in: Duration,
+    plan: produce_load::Plan,
+    run: impl Fn(&produce_load::Plan) -> io::Result<Produced>,
+) -> io::Result<produce_load::Plan> {
+    let warmup = cx.warmup.run_before(lead_in, |window| {
+        let done =
+            run(&produce_load::Plan { until: Until::Time { warmup: Duration::ZERO, window }, ..plan })?;
+        Ok(Round::of(done.requests, &done.usage))
+    })?;
+    let until = match plan.until {
+        Until::Time { window, .. } => Until::Time { warmup, window },
+        bytes @ Until::Bytes(_) => bytes,
+    };
+    Ok(produce_load::Plan { until, ..plan })
+}
+
+/// [`warm_up_with`] on scratch topics of one node.
+fn warm_up_produce(
+    cx: &Cx<'_>,
+    broker: &Broker,
+    partitions: i32,
+    configs: &[(&str, &str)],
+    lead_in: Duration,
+    plan: produce_load::Plan,
+) -> io::Result<produce_load::Plan> {
+    warm_up_with(cx, lead_in, plan, |plan| {
+        broker.with_scratch_topic(partitions, configs, |topic| run_plan(broker, topic, plan))
+    })
+}
+
+fn run_plan(broker: &Broker, topic: &Topic, plan: &produce_load::Plan) -> io::Result<Produced> {
+    produce_load::run(&[only_node(broker, topic)], topic, plan)
+}
+
 /// `each`: connections, and how many requests each of them has in flight.
 fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) -> io::Result<Metrics> {
-    let broker = cx.start(&[])?;
-    let topic = broker.topic("bench", cx.partitions(partitions), &[])?;
-    let done = produce_load::run(&[only_node(&broker, &topic)], &topic, &cx.produce_plan(shape, each))?;
+    let (broker, partitions) = (cx.start(&DELETE_PROMPTLY)?, cx.partitions(partitions));
+    let plan = warm_up_produce(cx, &broker, partitions, &[], LEAD_IN, cx.produce_plan(shape, each))?;
+    let done = run_plan(&broker, &broker.topic("bench", partitions, &[])?, &plan)?;
     let mut metrics = produce_metrics(&done);
     metrics.memory(&broker)?;
     Ok(metrics)
@@ -363,8 +404,18 @@ fn produce_compressed(cx: &Cx<'_>, compressor: Compressor) -> io::Result<Metrics
 fn latency_at(cx: &Cx<'_>, rate: f64, group: u64) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
     let topic = broker.topic("latency", PARTITIONS, &[])?;
-    let plan = latency::Plan { rate, group, connections: 4, warmup: cx.warmup, window: cx.window(20) };
-    let seen = latency::run(broker.address(), broker.pid(), &topic, &plan)?;
+    let run = |warmup, window| {
+        latency::run(
+            broker.address(),
+            broker.pid(),
+            &topic,
+            &latency::Plan { rate, group, connections: 4, warmup, window },
+        )
+    };
+    let lead_in = cx
+        .warmup
+        .run_before(LEAD_IN, |window| run(Duration::ZERO, window).map(|it| Round::of(it.sent, &it.usage)))?;
+    let seen = run(lead_in, cx.window(20))?;
     let mut metrics = Metrics::default();
     metrics
         .put("p50_ms", seen.end_to_end.quantile_ms(0.5))
@@ -413,6 +464,8 @@ fn fetch_all(cx: &Cx<'_>) -> io::Result<Metrics> {
     let written = load(&broker, &topic, BATCHES, (4, 2), Until::Bytes(cx.bytes(4.0)))?.total_records;
     let mb_s = |done: &fetch::Fetched| done.batch_bytes as f64 / 1e6 / done.usage.wall_s;
     let cpu = |done: &fetch::Fetched| done.usage.broker_s / (done.batch_bytes as f64 / 1e9);
+    cx.warmup
+        .run(|_| read_back(&broker, &topic, written, false).map(|it| Round::of(it.records, &it.usage)))?;
     evict(&broker.data())?;
     let read_before = disk::bytes_read(broker.pid());
     let cold = read_back(&broker, &topic, written, false)?;
@@ -439,22 +492,17 @@ fn fetch_all(cx: &Cx<'_>) -> io::Result<Metrics> {
     Ok(metrics)
 }
 
-fn fanout(cx: &Cx<'_>) -> io::Result<Metrics> {
+/// Writes `bytes` while the consumers read along.
+fn fanout_pass(broker: &Broker, topic: &Topic, bytes: u64) -> io::Result<(Produced, fetch::Fetched)> {
     const CONSUMERS: usize = 8;
-    let broker = cx.start(&[])?;
-    let warm = broker.topic("warm", PARTITIONS, &[])?;
-    let bytes = cx.bytes(2.0);
-    let warmed = load(&broker, &warm, BATCHES, (1, 2), Until::Bytes(bytes / 2))?;
-    read_back(&broker, &warm, warmed.total_records, false)?;
-    let topic = broker.topic("bench", PARTITIONS, &[])?;
     // Batches are all alike, so how many records there will be is known before.
     let (one, records) = batch(&BATCHES, 1);
     let expected = bytes.div_ceil(one.len() as u64) * records;
     let plan =
         fetch::Plan { consumers: CONSUMERS, connections: 1, tail_records: Some(expected), verify: false };
-    let consumers = fetch::begin(broker.address(), broker.pid(), &topic, &plan)?;
+    let consumers = fetch::begin(broker.address(), broker.pid(), topic, &plan)?;
     std::thread::sleep(fetch::SETTLE);
-    let done = load(&broker, &topic, BATCHES, (1, 2), Until::Bytes(bytes))?;
+    let done = load(broker, topic, BATCHES, (1, 2), Until::Bytes(bytes))?;
     let read = consumers.finish()?;
     if done.total_records != expected || read.records != CONSUMERS as u64 * expected {
         return Err(wrong(format!(
@@ -462,6 +510,17 @@ fn fanout(cx: &Cx<'_>) -> io::Result<Metrics> {
             read.records, done.total_records
         )));
     }
+    Ok((done, read))
+}
+
+fn fanout(cx: &Cx<'_>) -> io::Result<Metrics> {
+    let (broker, bytes) = (cx.start(&DELETE_PROMPTLY)?, cx.bytes(2.0));
+    cx.warmup.run(|_| {
+        let (_, read) =
+            broker.with_scratch_topic(PARTITIONS, &[], |topic| fanout_pass(&broker, topic, bytes))?;
+        Ok(Round::of(read.records, &read.usage))
+    })?;
+    let (done, read) = fanout_pass(&broker, &broker.topic("bench", PARTITIONS, &[])?, bytes)?;
     let out_s = read.usage.wall_s - fetch::SETTLE.as_secs_f64();
     let mut metrics = Metrics::default();
     metrics
@@ -527,11 +586,22 @@ fn connections(cx: &Cx<'_>) -> io::Result<Metrics> {
     drop(connect::run(broker.address(), broker.pid(), 500)?);
     cx.settle();
     let (count, before) = (cx.count(5000), broker.memory()?);
-    let connected = connect::run(broker.address(), broker.pid(), count)?;
+    // The memory comes first, because a warm broker would reuse that of the warm-up's connections.
+    let open = || connect::run(broker.address(), broker.pid(), count);
+    let close = |connected: connect::Connected| {
+        // A reset leaves no port in TIME_WAIT, so the rounds cannot run out of ports.
+        connected.streams.iter().try_for_each(|it| set_socket_linger(it, Some(Duration::ZERO)))?;
+        io::Result::Ok(Round::of(count as u64, &connected.usage))
+    };
+    let (first, mut metrics) = (open()?, Metrics::default());
     cx.settle();
     let after = broker.memory()?;
+    metrics.memory(&broker)?;
+    close(first)?;
+    cx.warmup.run(|_| close(open()?))?;
+    cx.settle();
+    let connected = open()?;
     let (each, usage) = (connected.streams.len() as f64, &connected.usage);
-    let mut metrics = Metrics::default();
     metrics
         .put("conn_s", each / usage.wall_s)
         .put("setup_p50_ms", connected.setup.quantile_ms(0.5))
@@ -539,16 +609,18 @@ fn connections(cx: &Cx<'_>) -> io::Result<Metrics> {
         .put("cpu_us_per_conn", usage.broker_s * 1e6 / each)
         .put("anon_kib_per_conn", (after.anonymous - before.anonymous) / each)
         .put("rss_kib_per_conn", (after.rss - before.rss) / each)
-        .usage(usage)
-        .memory(&broker)?;
+        .usage(usage);
     Ok(metrics)
 }
 
 fn fsync(cx: &Cx<'_>) -> io::Result<Metrics> {
-    let broker = cx.start(&[])?;
-    let topic = broker.topic("bench", PARTITIONS, &[("flush.messages", "1")])?;
-    let single = load(&broker, &topic, SINGLE, (64, 1), cx.seconds(8))?;
-    let batches = load(&broker, &topic, BATCHES, (4, 2), cx.seconds(6))?;
+    let (broker, configs) = (cx.start(&DELETE_PROMPTLY)?, [("flush.messages", "1")]);
+    let measure = |shape, (connections, in_flight), seconds| {
+        let plan = produce_load::Plan { shape, connections, in_flight, until: cx.seconds(seconds) };
+        let plan = warm_up_produce(cx, &broker, PARTITIONS, &configs, LEAD_IN, plan)?;
+        broker.with_scratch_topic(PARTITIONS, &configs, |topic| run_plan(&broker, topic, &plan))
+    };
+    let (single, batches) = (measure(SINGLE, (64, 1), 8)?, measure(BATCHES, (4, 2), 6)?);
     let mut metrics = Metrics::default();
     metrics
         .put("req_s", single.requests as f64 / single.usage.wall_s)
@@ -607,6 +679,11 @@ fn partitions(cx: &Cx<'_>) -> io::Result<Metrics> {
     cx.settle();
     let after = broker.memory()?;
     let plan = scatter::Plan { rate: 500.0, connections: 8, time: cx.window(15) };
+    cx.warmup.run(|time| {
+        let window = Window::begin(broker.pid());
+        let seen = scatter::run(broker.address(), &topics, &scatter::Plan { time, ..plan })?;
+        Ok(Round::of(seen.count(), &window.end()))
+    })?;
     let seen = scatter::run(broker.address(), &topics, &plan)?;
     let idle = idle(cx, &broker, 5);
     let stopped = broker.stop()?;

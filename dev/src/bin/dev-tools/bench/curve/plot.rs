@@ -81,9 +81,11 @@ pub(super) fn svg(results: &Results) -> String {
             }
         }
     }
-    let note =
-        "1 KiB records per second. Lower is better, and a line ends at the highest rate that was sustained.";
-    text(&mut out, (ORIGIN.0 + PITCH.0 + SIZE.0 / 2.0, height - 16.0), "middle", note);
+    let size = results.record_bytes.map_or("1 KiB".to_owned(), |bytes| format!("{bytes}-byte"));
+    let note = format!(
+        "{size} records per second. Lower is better, and a line ends at the highest rate that was sustained."
+    );
+    text(&mut out, (ORIGIN.0 + PITCH.0 + SIZE.0 / 2.0, height - 16.0), "middle", &note);
     out + "</svg>\n"
 }
 

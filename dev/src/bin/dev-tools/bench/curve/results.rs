@@ -57,6 +57,9 @@ impl Series {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Results {
     pub(super) about: String,
+    /// The size of the values, unless it is the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) record_bytes: Option<u16>,
     pub(super) curves: Vec<Curve>,
 }
 
@@ -153,7 +156,8 @@ impl Results {
             self.partition_counts().into_iter().map(cell).collect::<Vec<_>>().join(" | ")
         };
         let mut out = format!(
-            "| Highest rate with p99 under {P99_LIMIT_MS} ms, records/s | {} |\n| --- | {} |\n",
+            "| Highest rate with p99 under {P99_LIMIT_MS} ms, {}records/s | {} |\n| --- | {} |\n",
+            self.record_bytes.map(|bytes| format!("{bytes}-byte ")).unwrap_or_default(),
             row(&|partitions| format!("{partitions} partitions")),
             row(&|_| "---:".to_owned())
         );
@@ -178,7 +182,8 @@ mod tests {
             bisections: Vec::new(),
             saturated_at: None,
         });
-        let stored = Results { about: String::new(), curves: curves.into() }.json().unwrap();
+        let stored =
+            Results { about: String::new(), record_bytes: None, curves: curves.into() }.json().unwrap();
         let results: Results = serde_json::from_str(&stored).unwrap();
         assert_eq!(results.medians(Series::Kafka, 16, "p99_ms"), [(1000.0, 2.0), (2000.0, 10.0)]);
         assert_eq!(super::super::plot::svg(&results).matches("<circle").count(), 2 + 2 * Series::ALL.len());

@@ -5,13 +5,12 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla::schema::api::OffsetCommitRequest;
 
-use super::{joined, wrong};
+use super::wrong;
 use crate::bench::client::{Client, OFFSET_COMMIT_VERSION, frame};
 use crate::bench::measure::{Usage, Window};
 
@@ -44,36 +43,30 @@ pub(crate) struct Committed {
 }
 
 /// Runs the load. `pid` is the broker's process.
-pub(crate) fn run(
-    pid: u32,
-    mut committers: Vec<Committer>,
-    warmup: Duration,
-    window: Duration,
-) -> io::Result<Committed> {
-    let (answered, ended) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+pub(crate) fn run(pid: u32, committers: &mut [Committer], window: Duration) -> io::Result<Committed> {
+    let (answered, ended) = (&AtomicU64::new(0), &AtomicBool::new(false));
     let share = committers.len().div_ceil(THREADS).max(1);
-    let mut threads = Vec::new();
-    while !committers.is_empty() {
-        let mine = committers.split_off(committers.len().saturating_sub(share));
-        let (answered, ended) = (Arc::clone(&answered), Arc::clone(&ended));
-        threads.push(std::thread::spawn(move || commit(mine, &answered, &ended)));
-    }
-    std::thread::sleep(warmup);
-    let (before, measured) = (answered.load(Ordering::Relaxed), Window::begin(pid));
-    std::thread::sleep(window);
-    let (requests, usage) = (answered.load(Ordering::Relaxed) - before, measured.end());
-    ended.store(true, Ordering::Relaxed);
-    threads.into_iter().try_for_each(joined)?;
-    Ok(Committed { requests, usage })
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = committers
+            .chunks_mut(share)
+            .map(|mine| scope.spawn(move || commit(mine, answered, ended)))
+            .collect();
+        let (before, measured) = (answered.load(Ordering::Relaxed), Window::begin(pid));
+        std::thread::sleep(window);
+        let (requests, usage) = (answered.load(Ordering::Relaxed) - before, measured.end());
+        ended.store(true, Ordering::Relaxed);
+        threads.into_iter().try_for_each(|it| it.join().map_err(|_| wrong("a committer panicked"))?)?;
+        Ok(Committed { requests, usage })
+    })
 }
 
-fn commit(mut committers: Vec<Committer>, answered: &AtomicU64, ended: &AtomicBool) -> io::Result<()> {
+fn commit(committers: &mut [Committer], answered: &AtomicU64, ended: &AtomicBool) -> io::Result<()> {
     let mut answer = Vec::new();
     while !ended.load(Ordering::Relaxed) {
-        for of in &mut committers {
+        for of in &mut *committers {
             of.stream.write_all(&of.request)?;
         }
-        for of in &mut committers {
+        for of in &mut *committers {
             answer.resize(of.answer.len(), 0);
             of.stream.read_exact(&mut answer)?;
             if answer != of.answer {

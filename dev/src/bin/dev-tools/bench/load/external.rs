@@ -8,6 +8,9 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use super::wrong;
+use crate::bench::broker::Broker;
+use crate::bench::measure::Window;
+use crate::bench::warm_up::Round;
 
 /// The numbers that the program reports.
 pub(crate) struct Results(Value);
@@ -36,6 +39,13 @@ pub(crate) fn run<S, T>(
         }
         _ => Err(wrong(format!("the clients failed: {status}"))),
     }
+}
+
+/// Runs the program as one round of a warm-up.
+pub(in crate::bench) fn round(program: Command, brokers: &[Broker]) -> io::Result<Round> {
+    let begin = |pid| Window::begin_for(brokers.iter().map(Broker::pid).collect(), pid);
+    let (usage, results) = run(program, begin, |window| window.end())?;
+    Ok(Round::of(results.get("records") as u64, &usage))
 }
 
 #[cfg(test)]

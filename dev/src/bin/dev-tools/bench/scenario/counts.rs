@@ -49,7 +49,7 @@ fn run(cx: &Cx<'_>, shape: Shape) -> io::Result<Metrics> {
         let until = Until::Time { warmup: std::time::Duration::ZERO, window };
         produce::run(&nodes, &topic, &Plan { shape, connections: 1, in_flight: 1, until })
     };
-    load(cx.warmup)?;
+    load(cx.warmup.fixed_time())?;
     let counted = |events: &[&str]| {
         let perf = start_perf(&pids, events)?;
         let done = load(cx.window(5));

@@ -1,11 +1,14 @@
 //! One point of the latency curve.
 
 use std::io;
+use std::time::Duration;
 
 use super::{Cx, Metrics, Scenario};
 use crate::bench::broker::Broker;
 use crate::bench::client::Topic;
-use crate::bench::load::fixed_rate::{self, Plan};
+use crate::bench::load::fixed_rate::{self, Plan, REBALANCE_DELAY, VALUE_BYTES};
+use crate::bench::scratch::DELETE_PROMPTLY;
+use crate::bench::warm_up::{LEAD_IN, Round};
 
 pub(in crate::bench) const FIXED_RATE: Scenario = Scenario {
     name: "fixed-rate",
@@ -16,11 +19,41 @@ pub(in crate::bench) const FIXED_RATE: Scenario = Scenario {
 };
 
 fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
-    let broker = cx.start(&[fixed_rate::REBALANCE_DELAY])?;
-    let topic = broker.topic("bench", cx.partitions(16), &[])?;
-    let plan = Plan { rate: cx.rate(50_000) as u32, warmup: cx.warmup, window: cx.window(60) };
-    measure(&broker, &topic, plan)?
+    let (broker, partitions) = (start(cx)?, cx.partitions(16));
+    let plan = warm_up(cx, &broker, partitions, plan(cx, 50_000, VALUE_BYTES))?;
+    measure(&broker, &broker.topic("bench", partitions, &[])?, plan)?
         .ok_or_else(|| io::Error::other(format!("saturated at {} records/s", plan.rate)))
+}
+
+pub(super) fn start(cx: &Cx<'_>) -> io::Result<Broker> {
+    cx.start(&[&DELETE_PROMPTLY[..], &[REBALANCE_DELAY]].concat())
+}
+
+/// Applies the command line's overrides to these defaults.
+pub(super) fn plan(cx: &Cx<'_>, rate: usize, value_bytes: usize) -> Plan {
+    let value_bytes = cx.overrides.record_bytes.map_or(value_bytes, usize::from);
+    Plan { rate: cx.rate(rate) as u32, value_bytes, warmup: LEAD_IN, window: cx.window(60) }
+}
+
+/// Returns the plan with the lead-in that remains.
+pub(super) fn warm_up(cx: &Cx<'_>, broker: &Broker, partitions: i32, plan: Plan) -> io::Result<Plan> {
+    let warmup = cx
+        .warmup
+        .run_before(plan.warmup, |window| round(broker, partitions, &[], Plan { window, ..plan }))?;
+    Ok(Plan { warmup, ..plan })
+}
+
+/// One round of a warm-up. Saturation is no error here, because a cold JVM may not sustain the rate.
+pub(in crate::bench) fn round(
+    broker: &Broker,
+    partitions: i32,
+    configs: &[(&str, &str)],
+    plan: Plan,
+) -> io::Result<Round> {
+    let plan = Plan { warmup: Duration::ZERO, ..plan };
+    let outcome =
+        broker.with_scratch_topic(partitions, configs, |topic| fixed_rate::run(broker, topic, plan))?;
+    Ok(Round::of(outcome.checked_records as u64, &outcome.usage))
 }
 
 /// Returns `None` if the broker is saturated.

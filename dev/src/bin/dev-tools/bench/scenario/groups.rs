@@ -1,7 +1,6 @@
 //! What the coordinator of groups does: commits, groups that form, what it keeps in memory, how it comes back.
 
 use std::io;
-use std::time::Instant;
 
 use super::{Cx, Metrics, Scenario, wrong};
 use crate::bench::broker::Broker;
@@ -9,6 +8,7 @@ use crate::bench::client::{Client, Topic, commit_of};
 use crate::bench::load::commits;
 use crate::bench::load::members::{Members, Protocol};
 use crate::bench::measure::{Usage, Window};
+use crate::bench::warm_up::Round;
 
 pub(super) const OFFSET_COMMITS: Scenario = Scenario {
     name: "offset-commits",
@@ -89,8 +89,10 @@ fn offset_commits(cx: &Cx<'_>) -> io::Result<Metrics> {
     let topic = broker.topic("bench", 40, &[])?;
     let mut members = Members::connect(&broker, (Protocol::Classic, &topic), "commits", (GROUPS, 4))?;
     members.join()?;
-    let committers = members.into_committers(OFFSET)?;
-    let done = commits::run(broker.pid(), committers, cx.warmup, cx.window(10))?;
+    let mut committers = members.into_committers(OFFSET)?;
+    let mut commit_for = |window| commits::run(broker.pid(), &mut committers, window);
+    cx.warmup.run(|window| commit_for(window).map(|it| Round::of(it.requests, &it.usage)))?;
+    let done = commit_for(cx.window(10))?;
     let mut client = Client::connect(broker.address())?;
     let mut checked = 0;
     for group in 0..GROUPS {
@@ -208,14 +210,14 @@ fn group(cx: &Cx<'_>, protocol: Protocol) -> io::Result<Metrics> {
 
 /// Smaller groups form, stay for a while and leave, again and again.
 fn warm_up(cx: &Cx<'_>, broker: &Broker, of: (Protocol, &Topic)) -> io::Result<()> {
-    let began = Instant::now();
     let mut groups = 0;
-    while began.elapsed() < cx.warmup {
+    cx.warmup.run(|_| {
+        let window = Window::begin(broker.pid());
         let mut members = Members::connect(broker, of, &format!("warm-{groups}"), (1, cx.count(200)))?;
         members.join()?;
         (0..HEARTBEATS).try_for_each(|_| members.beat())?;
         members.leave()?;
         groups += 1;
-    }
-    Ok(())
+        Ok(Round::of(1, &window.end()))
+    })
 }

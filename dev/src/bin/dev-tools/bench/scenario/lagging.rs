@@ -7,6 +7,8 @@ use super::{Cx, Metrics, PARTITIONS, Scenario, wrong};
 use crate::bench::client::offsets_of;
 use crate::bench::disk;
 use crate::bench::load::{fetch, latency};
+use crate::bench::scratch::DELETE_PROMPTLY;
+use crate::bench::warm_up::Round;
 
 /// About 55 MB/s, so the consumer is 1.6 GB behind.
 const RECORDS_PER_SECOND: usize = 500_000;
@@ -27,14 +29,21 @@ fn offsets_behind(lag: Duration, rate: f64, partitions: i32) -> i64 {
 }
 
 fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
-    let broker = cx.start(&[])?;
+    let broker = cx.start(&DELETE_PROMPTLY)?;
     let (address, pid) = (broker.address(), broker.pid());
-    let topic = broker.topic("bench", cx.partitions(PARTITIONS), &[])?;
     let (lag, rate, window) =
         (Duration::from_secs(cx.count(30) as u64), cx.rate(RECORDS_PER_SECOND), cx.window(20));
+    let plan = latency::Plan { rate, group: BATCH_RECORDS, connections: 4, warmup: Duration::ZERO, window };
+    let partitions = cx.partitions(PARTITIONS);
+    cx.warmup.run_before(lag, |window| {
+        let plan = latency::Plan { window, ..plan };
+        let seen =
+            broker.with_scratch_topic(partitions, &[], |topic| latency::run(address, pid, topic, &plan))?;
+        Ok(Round::of(seen.sent, &seen.usage))
+    })?;
+    let topic = broker.topic("bench", partitions, &[])?;
     let produce = |warmup| {
-        let plan = latency::Plan { rate, group: BATCH_RECORDS, connections: 4, warmup, window };
-        let seen = latency::run(address, pid, &topic, &plan)?;
+        let seen = latency::run(address, pid, &topic, &latency::Plan { warmup, ..plan })?;
         if seen.consumed != seen.sent {
             return Err(wrong(format!(
                 "{} records sent, {} consumed in time: lower --rate",
@@ -43,7 +52,7 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
         }
         Ok(seen)
     };
-    let without = produce(cx.warmup.max(lag))?;
+    let without = produce(lag)?;
 
     let behind = offsets_behind(lag, rate, topic.partitions);
     let starts: Vec<i64> = offsets_of(address, &topic, -1)?.iter().map(|end| (end - behind).max(0)).collect();

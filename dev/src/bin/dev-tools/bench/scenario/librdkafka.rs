@@ -2,10 +2,12 @@
 
 use std::io;
 use std::process::Command;
+use std::time::Duration;
 
 use super::{Cx, Metrics, Scenario};
 use crate::bench::broker::Broker;
 use crate::bench::load::external;
+use crate::bench::warm_up::LEAD_IN;
 use crate::install;
 use crate::process::root;
 
@@ -32,11 +34,22 @@ fn run(cx: &Cx<'_>, nodes: u16, partitions: usize) -> io::Result<Metrics> {
     install::venv().map_err(io::Error::other)?;
     let brokers = Broker::start_cluster(cx.kind, cx.site, nodes, &[])?;
     let addresses: Vec<String> = brokers.iter().map(|broker| broker.address().to_string()).collect();
-    let mut load = Command::new(install::python());
-    load.arg(root().join("compat-tests/bench_librdkafka.py"))
-        .arg(addresses.join(","))
-        .args([cx.count(partitions).max(12).to_string(), nodes.to_string(), RECORDS_PER_SECOND.to_string()])
-        .args([cx.warmup, cx.window(20)].map(|duration| duration.as_secs_f64().to_string()));
+    let clients = |times: [Duration; 2]| {
+        let mut load = Command::new(install::python());
+        load.arg(root().join("compat-tests/bench_librdkafka.py"))
+            .arg(addresses.join(","))
+            .args([
+                cx.count(partitions).max(12).to_string(),
+                nodes.to_string(),
+                RECORDS_PER_SECOND.to_string(),
+            ])
+            .args(times.map(|duration| duration.as_secs_f64().to_string()));
+        load
+    };
+    let lead_in = cx
+        .warmup
+        .run_before(LEAD_IN, |window| external::round(clients([Duration::ZERO, window]), &brokers))?;
+    let load = clients([lead_in, cx.window(20)]);
     let cpu_seconds = || brokers.iter().map(Broker::cpu_seconds).sum::<f64>();
     let (cpu, results) = external::run(load, |_| cpu_seconds(), |at_start| cpu_seconds() - at_start)?;
     let rss_kib = brokers.iter().map(|broker| Ok(broker.memory()?.rss)).sum::<io::Result<f64>>()?;

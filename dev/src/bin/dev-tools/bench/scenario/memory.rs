@@ -178,7 +178,7 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     cluster.create_topic(PARTITIONS)?;
     let mut nodes = cluster.nodes()?;
     nodes.retain(|node| !node.partitions.is_empty());
-    let (start, window) = (Instant::now() + cx.warmup, cx.window(30));
+    let (start, window) = (Instant::now() + cx.warmup.fixed_time(), cx.window(30));
     let [producers, consumers] = load(&nodes, start, start + window)?;
 
     let peak_of = |broker: &Broker| Ok(broker.memory()?.peak / 1024.0);

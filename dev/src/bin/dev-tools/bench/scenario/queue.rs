@@ -16,6 +16,8 @@ use crate::bench::load::produce::Until;
 use crate::bench::load::queue::Queue;
 use crate::bench::load::sleep_until;
 use crate::bench::measure::{Histogram, Window};
+use crate::bench::scratch::DELETE_PROMPTLY;
+use crate::bench::warm_up::{LEAD_IN, Round};
 
 /// The Java producer's `batch.size`.
 const JOBS: Shape = Shape { batch_bytes: 16384, ..BATCHES };
@@ -74,6 +76,14 @@ impl Backlog<'_> {
         Ok(Backlog { broker, topic, ends, groups: 0, job_time })
     }
 
+    fn warm_up(&mut self, cx: &Cx<'_>, workers: i32) -> io::Result<()> {
+        cx.warmup.run(|duration| {
+            let window = Window::begin(self.broker.pid());
+            let [work, _, seconds] = self.drain(workers, None, duration)?;
+            Ok(Round { work, seconds, broker_cpu_s: window.end().broker_s })
+        })
+    }
+
     /// Drains the topic at least once and for at least `duration`. Returns the records accepted at their first delivery, how many there were in
     /// all, and the seconds until the former were accepted.
     fn drain(&mut self, workers: i32, backoff_ms: Option<u32>, duration: Duration) -> io::Result<[f64; 3]> {
@@ -104,13 +114,23 @@ impl Backlog<'_> {
 }
 
 fn rate_and_latency(cx: &Cx<'_>, workers: i32) -> io::Result<Metrics> {
-    let broker = cx.start(&[])?;
+    let broker = cx.start(&DELETE_PROMPTLY)?;
     let mut backlog = Backlog::create(cx, &broker, 1.0, Duration::ZERO)?;
-    backlog.drain(workers, None, cx.warmup)?;
+    backlog.warm_up(cx, workers)?;
     let window = Window::begin(broker.pid());
     let [records, _, seconds] = backlog.drain(workers, None, cx.window(10))?;
     let usage = window.end();
-    let latency = latency(cx, &broker, workers)?;
+    let partitions = cx.partitions(PARTITIONS);
+    let lead_in = cx.warmup.run_before(LEAD_IN, |duration| {
+        broker.with_scratch_topic(partitions, &[], |topic| {
+            let window = Window::begin(broker.pid());
+            let jobs = latency(cx, &broker, topic, workers, Duration::ZERO, duration)?.count();
+            // The workers' start and their last fetch are not part of the load.
+            Ok(Round { seconds: duration.as_secs_f64(), ..Round::of(jobs, &window.end()) })
+        })
+    })?;
+    let latency =
+        latency(cx, &broker, &broker.topic("jobs", partitions, &[])?, workers, lead_in, cx.window(10))?;
     let mut metrics = Metrics::default();
     metrics
         .put("msg_s", records / seconds)
@@ -126,7 +146,7 @@ fn rate_and_latency(cx: &Cx<'_>, workers: i32) -> io::Result<Metrics> {
 fn backoff(cx: &Cx<'_>, gigabytes: f64, job_time: Duration) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
     let mut backlog = Backlog::create(cx, &broker, gigabytes, job_time)?;
-    backlog.drain(50, None, cx.warmup)?;
+    backlog.warm_up(cx, 50)?;
     let [records, _, seconds] = backlog.drain(50, None, cx.window(10))?;
     let window = Window::begin(broker.pid());
     let [others, all, failing_seconds] = backlog.drain(50, Some(BACKOFF_MS), cx.window(10))?;
@@ -142,11 +162,17 @@ fn backoff(cx: &Cx<'_>, gigabytes: f64, job_time: Duration) -> io::Result<Metric
 }
 
 /// Each job carries the time at which it was due. A producer that is late sends the jobs that are due together.
-fn latency(cx: &Cx<'_>, broker: &Broker, workers: i32) -> io::Result<Histogram> {
-    let topic = broker.topic("jobs", cx.partitions(PARTITIONS), &[])?;
-    let queue = Queue::create(broker.address(), &topic, "latency".to_owned(), None, Duration::ZERO)?;
-    let (interval, warmup) = (Duration::from_secs_f64(1.0 / cx.rate(500)), cx.warmup);
-    let (began, end, seen) = (Instant::now(), warmup + cx.window(10), Mutex::new(Histogram::new()));
+fn latency(
+    cx: &Cx<'_>,
+    broker: &Broker,
+    topic: &Topic,
+    workers: i32,
+    warmup: Duration,
+    window: Duration,
+) -> io::Result<Histogram> {
+    let queue = Queue::create(broker.address(), topic, topic.name.clone(), None, Duration::ZERO)?;
+    let interval = Duration::from_secs_f64(1.0 / cx.rate(500));
+    let (began, end, seen) = (Instant::now(), warmup + window, Mutex::new(Histogram::new()));
     let on_delivery = |delivered: &PartitionData| {
         let (now, bytes) = (began.elapsed(), delivered.records.clone().unwrap_or_default());
         let corrupt = || wrong("a job is corrupt".to_owned());

@@ -2,12 +2,14 @@
 
 use std::io;
 
-use super::{BATCHES, Cx, Metrics, PARTITIONS, SINGLE, Scenario, produce_metrics};
+use super::{BATCHES, Cx, Metrics, PARTITIONS, SINGLE, Scenario, produce_metrics, warm_up_with};
 use crate::bench::broker::Broker;
 use crate::bench::client::Topic;
 use crate::bench::cluster::{Cluster, TOPIC};
 use crate::bench::frames::Shape;
 use crate::bench::load::produce;
+use crate::bench::scratch::{DELETE_PROMPTLY, ScratchTopics};
+use crate::bench::warm_up::LEAD_IN;
 
 pub(super) const NODES: u16 = 3;
 
@@ -27,12 +29,15 @@ pub(super) const SMALL: Scenario = Scenario {
     run: |cx| run(cx, SINGLE, (20, 1)),
 };
 
+fn start_nodes(cx: &Cx<'_>) -> io::Result<Cluster> {
+    let properties = [("min.insync.replicas", "2"), ("offsets.topic.replication.factor", "3")];
+    Broker::start_cluster(cx.kind, cx.site, NODES, &[properties, DELETE_PROMPTLY].concat()).map(Cluster)
+}
+
 /// Starts the nodes, creates the topic and waits for full ISRs.
 pub(super) fn start(cx: &Cx<'_>, default_partitions: i32) -> io::Result<(Cluster, Topic)> {
-    let properties = [("min.insync.replicas", "2"), ("offsets.topic.replication.factor", "3")];
-    let cluster = Cluster(Broker::start_cluster(cx.kind, cx.site, NODES, &properties)?);
-    let topic = Topic { name: TOPIC.to_owned(), partitions: cx.partitions(default_partitions) };
-    cluster.create_topic(topic.partitions)?;
+    let cluster = start_nodes(cx)?;
+    let topic = cluster.create_only_topic(TOPIC, cx.partitions(default_partitions))?;
     Ok((cluster, topic))
 }
 
@@ -48,7 +53,12 @@ pub(super) fn finish(cluster: &Cluster, mut metrics: Metrics) -> io::Result<Metr
 
 /// `each` is the number of connections to a leader, and of requests in flight on a connection.
 fn run(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Metrics> {
-    let (cluster, topic) = start(cx, PARTITIONS)?;
-    let done = produce::run(&cluster.nodes()?, &topic, &cx.produce_plan(shape, each))?;
+    let cluster = start_nodes(cx)?;
+    let create = |name: &str| cluster.create_only_topic(name, cx.partitions(PARTITIONS));
+    let load = |topic: &Topic, plan: &produce::Plan| produce::run(&cluster.nodes()?, topic, plan);
+    let plan = warm_up_with(cx, LEAD_IN, cx.produce_plan(shape, each), |plan| {
+        ScratchTopics::on(&cluster.0).with(create, |topic| load(topic, plan))
+    })?;
+    let done = load(&create(TOPIC)?, &plan)?;
     finish(&cluster, produce_metrics(&done))
 }

@@ -7,6 +7,7 @@ use super::{Cx, Metrics, PARTITIONS, Scenario, wrong};
 use crate::bench::client::{offsets_of, until};
 use crate::bench::load::transactions::TxnProducer;
 use crate::bench::measure::Window;
+use crate::bench::warm_up::Round;
 
 pub(super) const ONE_PRODUCER: Scenario = Scenario {
     name: "txn-1",
@@ -20,11 +21,15 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let broker = cx.start(&[])?;
     let topic = broker.topic("bench", PARTITIONS, &[])?;
     let mut producer = TxnProducer::init(broker.address(), topic.clone())?;
-    let warmup = producer.run(cx.warmup)?;
-    let window = Window::begin(broker.pid());
-    let measured = producer.run(cx.window(10))?;
-    let usage = window.end();
-    let committed = warmup.count() + measured.count();
+    let mut committed = 0;
+    let mut commit_for = |time| {
+        let window = Window::begin(broker.pid());
+        let durations = producer.run(time)?;
+        committed += durations.count();
+        io::Result::Ok((durations, window.end()))
+    };
+    cx.warmup.run(|time| commit_for(time).map(|(durations, usage)| Round::of(durations.count(), &usage)))?;
+    let (measured, usage) = commit_for(cx.window(10))?;
     // Each transaction stores a record and a marker. The last marker may follow the EndTxn response.
     until(Duration::from_secs(10), Duration::from_millis(5), || {
         match offsets_of(broker.address(), &topic, -1)?.iter().sum::<i64>() as u64 {

@@ -88,7 +88,7 @@ fn measure(cx: &Cx<'_>) -> io::Result<Metrics> {
 
 fn measure_parts(cx: &Cx<'_>, network: &Network, nodes: &RunningNodes) -> io::Result<Metrics> {
     if cx.kind == Kind::Kafka {
-        bulk::warm_up(cx, &topics::create("warm-up", 12, &SITES)?)?;
+        bulk::warm_up(cx, nodes)?;
     }
     let (mut metrics, window) = (Metrics::default(), Window::begin_for(nodes.pids(), std::process::id()));
     for part in PARTS.into_iter().filter(|part| cx.sites.parts.contains(part)) {

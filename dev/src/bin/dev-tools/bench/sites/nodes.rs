@@ -12,6 +12,7 @@ use super::router::{SITES, host};
 use crate::bench::broker::{Broker, Endpoints, Kind, Site};
 use crate::bench::client::{Client, until};
 use crate::bench::cluster::require;
+use crate::bench::scratch::{DELETE_PROMPTLY, ScratchTopics};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,6 +54,7 @@ impl RunningNodes {
             let mut properties = vec![("broker.rack", rack.as_str()), ("min.insync.replicas", "2")];
             if kind == Kind::Kafka {
                 properties.extend(KAFKA_TUNING);
+                properties.extend(DELETE_PROMPTLY);
             }
             network.in_site(site, || {
                 // The lock comes first, so that a signal cannot miss the new directory.
@@ -91,6 +93,10 @@ impl RunningNodes {
     /// Fails with the end of its log if a node has exited.
     pub(super) fn check_running(&self) -> io::Result<()> {
         BROKERS.lock().iter_mut().try_for_each(Broker::check_running)
+    }
+
+    pub(super) fn scratch_topics(&self) -> ScratchTopics {
+        ScratchTopics::on(&BROKERS.lock())
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {

@@ -40,6 +40,7 @@ impl Position {
         bytes: &[u8],
         count: &mut impl FnMut(Instant),
     ) -> io::Result<()> {
+        let mut expected = Vec::new();
         for batch in batches(bytes).take_while(|batch| !matches!(batch, Err(BatchError::Truncated { .. }))) {
             let batch =
                 batch.and_then(|batch| batch.verify_checksum().map(|()| batch)).map_err(io::Error::other)?;
@@ -49,7 +50,7 @@ impl Position {
                 let producer = value.first().map_or(0, |it| usize::from(*it) % PRODUCERS);
                 let number = schedule.number(producer, partition, self.counts[producer]);
                 if record.offset(batch.header().base_offset()) != self.offset
-                    || *value != schedule.value(producer, number)
+                    || value != schedule.value(producer, number, &mut expected)
                 {
                     return Err(wrong(format!(
                         "offset {} of partition {partition} is not record {number} of producer {producer}",
@@ -161,12 +162,15 @@ mod tests {
 
     #[test]
     fn a_lost_duplicated_reordered_or_corrupt_record_fails_the_run() {
-        let schedule =
-            Schedule::new(Plan { rate: 1000, warmup: Duration::ZERO, window: DELAY_MAX }, 16, Instant::now());
+        let schedule = Schedule::new(
+            Plan { rate: 1000, value_bytes: 1024, warmup: Duration::ZERO, window: DELAY_MAX },
+            16,
+            Instant::now(),
+        );
         let batch = |base: i64, numbers: &[u64]| {
             let mut batch = BatchBuilder::new(base);
             for number in numbers {
-                batch.append(0, None, Some(&schedule.value(0, *number)));
+                batch.append(0, None, Some(schedule.value(0, *number, &mut Vec::new())));
             }
             batch.finish()
         };

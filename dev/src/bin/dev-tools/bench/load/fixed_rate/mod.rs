@@ -1,4 +1,4 @@
-//! The load of the OpenMessaging benchmark: producers send 1 KiB records without keys at a fixed rate, and a consumer group reads them.
+//! The load of the OpenMessaging benchmark: producers send records without keys at a fixed rate, and a consumer group reads them.
 //!
 //! One thread drives all producers and one all consumers, so that the clients leave the cores to the broker. Latency counts from each
 //! record's scheduled time, so a stall is charged for every record that it delays.
@@ -20,10 +20,10 @@ use crate::bench::client::{Topic, offsets_of};
 use crate::bench::measure::{Histogram, Usage, Window};
 use consumer::Consumer;
 use producer::Producer;
-use schedule::{PRODUCERS, Schedule};
+use schedule::{PRODUCERS, RECORD_OVERHEAD_BYTES, Schedule};
 
-pub(crate) use schedule::VALUE_BYTES;
-
+/// The size of the OpenMessaging benchmark's values.
+pub(crate) const VALUE_BYTES: usize = 1024;
 /// The broker setting by which all members of the group join its first generation.
 pub(crate) const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "500");
 const CONSUMERS: i32 = 4;
@@ -40,8 +40,17 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Plan {
     /// Records per second.
     pub(crate) rate: u32,
+    pub(crate) value_bytes: usize,
     pub(crate) warmup: Duration,
     pub(crate) window: Duration,
+}
+
+impl Plan {
+    /// An estimate of the disk space that the load takes, with a tenth for batch headers and indexes.
+    pub(crate) fn stored_bytes(&self) -> f64 {
+        let records = (self.warmup + self.window).as_secs_f64() * f64::from(self.rate);
+        records * (self.value_bytes + RECORD_OVERHEAD_BYTES) as f64 * 1.1
+    }
 }
 
 pub(crate) struct Outcome {
@@ -72,7 +81,9 @@ pub(crate) fn run(broker: &Broker, topic: &Topic, plan: Plan) -> io::Result<Outc
     producer::create_logs(address, topic)?;
     let starts = offsets_of(address, topic, -1)?;
     let size = (1, CONSUMERS.min(topic.partitions) as usize);
-    let mut group = Members::connect(broker, (Protocol::Classic, topic), &topic.name, size)?;
+    // The members of an earlier load on this topic have not left, and their group would wait for them.
+    let name = format!("{}-{}", topic.name, starts[0]);
+    let mut group = Members::connect(broker, (Protocol::Classic, topic), &name, size)?;
     group.join()?;
     let consumers = group.assignments().map(|assigned| Consumer::connect(address, topic, assigned, &starts));
     let consumers: Vec<Consumer> = consumers.collect::<io::Result<_>>()?;

@@ -11,7 +11,7 @@ use ottla::schema::text;
 use ottla::wire::records::BatchBuilder;
 
 use super::connection::{Connection, transfer};
-use super::schedule::{BATCH_RECORDS, Schedule};
+use super::schedule::Schedule;
 use super::{CHECK_INTERVAL, DELAY_MAX, Progress, SILENCE_MAX};
 use crate::bench::client::{Client, PRODUCE_VERSION, Topic, until};
 use crate::bench::frames::{now_ms, produce_request};
@@ -54,7 +54,7 @@ impl Producer {
     /// When the oldest batch has lingered or is full. `None` if there is none, or the connection takes no request.
     fn ready_at(&self, schedule: &Schedule) -> Option<Instant> {
         let may_send = self.connection.in_flight() < IN_FLIGHT_MAX && !self.connection.is_writing();
-        let full_at = schedule.time(self.index, self.sent + BATCH_RECORDS);
+        let full_at = schedule.time(self.index, self.sent + schedule.batch_records);
         (may_send && self.sent < schedule.records)
             .then(|| full_at.min(schedule.time(self.index, self.sent) + LINGER))
     }
@@ -62,13 +62,15 @@ impl Producer {
     /// Sends the records that are scheduled up to `now`, with at most one batch for a partition.
     fn send(&mut self, schedule: &Schedule, now: Instant) -> io::Result<()> {
         let is_due = |number: &u64| *number < schedule.records && schedule.time(self.index, *number) <= now;
-        let (mut batches, timestamp) = (Vec::new(), now_ms());
+        let (mut batches, mut value, timestamp) = (Vec::new(), Vec::new(), now_ms());
         while is_due(&self.sent) && batches.len() < REQUEST_BATCHES_MAX.min(self.sequences.len()) {
             let partition = schedule.partition(self.index, self.sent);
             let sequence = &mut self.sequences[partition as usize];
             let mut batch = BatchBuilder::new(0).producer(self.id, self.epoch, *sequence);
-            for number in (self.sent..(self.sent + 1).next_multiple_of(BATCH_RECORDS)).take_while(is_due) {
-                batch.append(timestamp, None, Some(&schedule.value(self.index, number)));
+            for number in
+                (self.sent..(self.sent + 1).next_multiple_of(schedule.batch_records)).take_while(is_due)
+            {
+                batch.append(timestamp, None, Some(schedule.value(self.index, number, &mut value)));
             }
             *sequence += batch.count();
             self.sent += batch.count() as u64;

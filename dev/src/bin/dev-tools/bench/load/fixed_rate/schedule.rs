@@ -3,13 +3,15 @@
 use std::time::{Duration, Instant};
 
 use ottla::types::Rng;
+use ottla::wire::batch::HEADER_BYTES;
 
 use super::Plan;
 
 pub(super) const PRODUCERS: usize = 4;
-pub(crate) const VALUE_BYTES: usize = 1024;
-/// A producer sends so many records to a partition before it takes the next, as the Java client does with `batch.size=131072` and no keys.
-pub(super) const BATCH_RECORDS: u64 = 126;
+/// The Java client's `batch.size`.
+const BATCH_BYTES: usize = 131_072;
+/// What a record without a key adds to its value in a batch, at most.
+pub(super) const RECORD_OVERHEAD_BYTES: usize = 10;
 
 pub(super) struct Schedule {
     start: Instant,
@@ -17,9 +19,11 @@ pub(super) struct Schedule {
     pub(super) counts_from: Instant,
     /// The number of records of each producer.
     pub(super) records: u64,
+    /// A producer fills a batch for one partition before it takes the next, as the Java client does without keys.
+    pub(super) batch_records: u64,
     rate: f64,
     partitions: u64,
-    noise: [u8; VALUE_BYTES],
+    noise: Vec<u8>,
 }
 
 impl Schedule {
@@ -29,9 +33,10 @@ impl Schedule {
             start,
             counts_from: start + plan.warmup,
             records: ((plan.warmup + plan.window).as_secs_f64() * rate / PRODUCERS as f64).ceil() as u64,
+            batch_records: ((BATCH_BYTES - HEADER_BYTES) / (plan.value_bytes + RECORD_OVERHEAD_BYTES)) as u64,
             rate,
             partitions: partitions as u64,
-            noise: std::array::from_fn(|_| rng.next_u64() as u8),
+            noise: (0..plan.value_bytes).map(|_| rng.next_u64() as u8).collect(),
         }
     }
 
@@ -42,7 +47,7 @@ impl Schedule {
 
     /// The producers begin at partitions that are far apart. With an odd distance, each writes to another consumer.
     pub(super) fn partition(&self, producer: usize, number: u64) -> i32 {
-        ((number / BATCH_RECORDS + producer as u64 * ((self.partitions / PRODUCERS as u64) | 1))
+        ((number / self.batch_records + producer as u64 * ((self.partitions / PRODUCERS as u64) | 1))
             % self.partitions) as i32
     }
 
@@ -50,12 +55,13 @@ impl Schedule {
     pub(super) fn number(&self, producer: usize, partition: i32, earlier: u64) -> u64 {
         let first =
             (partition as u64 + self.partitions - self.partition(producer, 0) as u64) % self.partitions;
-        (first + earlier / BATCH_RECORDS * self.partitions) * BATCH_RECORDS + earlier % BATCH_RECORDS
+        (first + earlier / self.batch_records * self.partitions) * self.batch_records
+            + earlier % self.batch_records
     }
 
-    /// The first byte names the producer.
-    pub(super) fn value(&self, producer: usize, number: u64) -> [u8; VALUE_BYTES] {
-        let mut value = self.noise;
+    /// Writes the value into `value`, which the caller reuses. The first byte names the producer.
+    pub(super) fn value<'a>(&self, producer: usize, number: u64, value: &'a mut Vec<u8>) -> &'a [u8] {
+        value.clone_from(&self.noise);
         value[0] = producer as u8;
         value[1..9].copy_from_slice(&number.to_be_bytes());
         value
@@ -64,12 +70,29 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
+    use ottla::wire::records::BatchBuilder;
+
     use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_full_batch_has_about_the_batch_size() {
+        for value_bytes in [100, 1024] {
+            let plan = Plan { rate: 1, value_bytes, warmup: SECOND, window: SECOND };
+            let (schedule, mut batch) = (Schedule::new(plan, 1, Instant::now()), BatchBuilder::new(0));
+            for number in 0..schedule.batch_records {
+                batch.append(0, None, Some(schedule.value(0, number, &mut Vec::new())));
+            }
+            let bytes = batch.finish().len();
+            assert!((BATCH_BYTES * 98 / 100..=BATCH_BYTES).contains(&bytes), "{value_bytes}: {bytes}");
+        }
+    }
 
     #[test]
     fn a_consumer_expects_what_the_producers_send() {
-        for partitions in [1, 3, 16, 100] {
-            let plan = Plan { rate: 60_000, warmup: Duration::from_secs(1), window: Duration::from_secs(1) };
+        for (partitions, value_bytes) in [(1, 1024), (3, 1024), (16, 1024), (100, 1024), (16, 100)] {
+            let plan = Plan { rate: 60_000, value_bytes, warmup: SECOND, window: SECOND };
             let schedule = Schedule::new(plan, partitions, Instant::now());
             assert_eq!(schedule.time(0, schedule.records), schedule.counts_from + plan.window);
             for producer in 0..PRODUCERS {
