@@ -116,7 +116,10 @@ def test_only_settings_that_keep_less_need_consent(node):
 def test_pruning_keeps_what_nodes_and_connect_need(node):
     admin = Cli("-b", node.bootstrap)
     admin.run("apply", "-", stdin="""
-        topics: [{name: kept-offsets, config: {cleanup.policy: compact}}, {name: pruned-status}]
+        topics:
+          - {name: kept-offsets, config: {cleanup.policy: compact}}
+          - {name: kept-dlq.replays, config: {cleanup.policy: compact}}
+          - {name: pruned-status}
         users: [{name: kept-1, password: a}, {name: kept-2, password: b}, {name: pruned, password: c}]
         acls:
           - {principal: "User:kept-1", cluster: true, operations: All}
@@ -124,7 +127,7 @@ def test_pruning_keeps_what_nodes_and_connect_need(node):
     """)
     until("the last ACL exists", lambda: "kept-2" in admin.run("acls", "list").stdout)
     done = admin.run("apply", "-", "--prune", "--dry-run", stdin="{topics: [], users: [], acls: []}")
-    assert (done.stdout.count("pruned"), done.stdout.count("kept-"), done.stderr.count("kept-")) == (2, 0, 5), done
+    assert (done.stdout.count("pruned"), done.stdout.count("kept-"), done.stderr.count("kept-")) == (2, 0, 6), done
 
 
 @pytest.mark.parametrize("rest, line", [

@@ -64,6 +64,8 @@ fn possible_owner(name: &str, entries: Option<&[ConfigEntry]>) -> Option<&'stati
         || name.contains("schema-changes")
     {
         Some("Debezium")
+    } else if may_be_compacted && has_word(&["replays"]) {
+        Some("`ottla dead-letters replay`")
     } else {
         None
     }
