@@ -32,7 +32,8 @@ misspelt security setting, such as `ssl.client.auht` or a listener prefix in upp
 a setting for a protocol, listener or mechanism that the node does not use.
 
 Kafka does not have `acks.all.durability`, `log.journal.*` and `log.tail.bytes` ([durability](durability.md)), `broker.lease.ms` ([leases](../architecture/leases.md)),
-`schema.registry.*` ([schema registry](schema-registry-api.md)),
+`schema.registry.*` ([schema registry](schema-registry-api.md)), `rest.*` ([REST API](rest-api.md)), `health.silenced.warnings` ([warnings](findings.md#warnings)),
+`sasl.oauthbearer.groups.claim.*` and `sasl.oauthbearer.jwks.endpoint.token.file` ([OAUTHBEARER](oauth.md)),
 `audit.log.*` ([audit log](acls.md#the-audit-log)), `http.*`, `metrics.consumer.lag.*` and `metrics.kafka.exporter.enable`
 ([monitoring](../guides/monitoring.md)), the broker settings `remote.storage.*` ([tiered storage](../guides/tiered-storage.md)),
 `deletion.*` and `topic.deletion.*` ([topic deletion](../guides/topic-deletion.md)), `ssl.dynamic.config.enable` ([TLS](tls.md#after-a-restart)),
