@@ -2,6 +2,7 @@
 import base64
 import contextlib
 import errno
+import http.client
 import json
 import os
 import pathlib
@@ -20,6 +21,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 
 from rig import messages, places, wire
+from rig.broker import free_port
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("the command is ottla's own")
@@ -50,7 +52,7 @@ class Command:
         return self.read()
 
     def address(self, node):
-        host, port = self.info["nodes"][node - 1]["address"].split(":")
+        host, port = next(it for it in self.info["nodes"] if it["id"] == node)["address"].split(":")
         return SimpleNamespace(host=host, port=int(port))
 
     def ask(self, node, request):
@@ -190,6 +192,68 @@ def test_a_secure_cluster_serves_the_settings_that_it_reports(run):
     assert security["password"] not in cluster.call("logs", lines=10_000)["logs"]
 
 
+def test_node_ids_can_start_at_0_and_ports_can_be_fixed(run):
+    port = free_port(4)
+    cluster = run("--nodes=3", "--first-node-id=0", f"--port={port}", f"--registry-port=0,{port + 3},0", "--topic=t").ready()
+    assert [(node["id"], node["address"]) for node in cluster.info["nodes"]] == [(id, f"127.0.0.1:{port + id}") for id in range(3)]
+    assert register_schema(f"http://127.0.0.1:{port + 3}", "s") == 1
+    assert f"cannot listen on 127.0.0.1:{port + 2}" in run(f"--port={port + 2}").read()["error"]
+    assert "the node IDs are 0 to 2" in cluster.call("kill", node=3)["error"]
+    assert cluster.call("stop", node=0) == OK
+    assert cluster.produce(cluster.call("leader", topic="t")["node"], "t") == (0, 0)
+    assert cluster.call("start", node=0) == OK
+    assert sorted(cluster.partition(0, "t").isrs) == [0, 1, 2]
+
+
+def advertised(settings):
+    return [f"{it.host}:{it.port}" for _, it in sorted(AdminClient(settings).list_topics(timeout=60).brokers.items())]
+
+
+def test_extra_listeners_have_their_own_protocols_and_addresses(run):
+    port = free_port(4)
+    jaas = 'listener.name.login.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_app="secret";'
+    cluster = run("--nodes=2", "--listener=login,protocol=SASL_PLAINTEXT", "-osasl.enabled.mechanisms=PLAIN", f"-o{jaas}",
+                  f"--listener=PROXIED,port={port},advertise=localhost:{port + 2}").ready()
+    servers = cluster.info["listeners"]
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "app", "sasl.password": "secret"}
+    assert advertised({"bootstrap.servers": servers["LOGIN"], **login}) == servers["LOGIN"].split(",")
+    assert [node["listeners"]["LOGIN"] for node in cluster.info["nodes"]] == servers["LOGIN"].split(",")
+    assert advertised({"bootstrap.servers": f"127.0.0.1:{port + 1}"}) == servers["PROXIED"].split(",") == [f"localhost:{port + 2}", f"localhost:{port + 3}"]
+
+
+def test_the_super_user_of_a_secure_cluster_logs_in_at_an_extra_listener(run):
+    info = run("--secure", "--first-node-id=0", "--listener=SASL_PLAINTEXT").ready().info
+    login = {key: value for key, value in info["security"]["librdkafka"].items() if key.startswith("sasl.")}
+    address = info["listeners"]["SASL_PLAINTEXT"]
+    assert advertised({"bootstrap.servers": address, "security.protocol": "SASL_PLAINTEXT", **login}) == [address]
+
+
+def test_the_registry_stops_and_starts_without_its_broker(run):
+    cluster = run("--nodes=2", "--topic=t").ready()
+    first, second = (node["schema_registry_url"] for node in cluster.info["nodes"])
+
+    def is_refused(url):
+        with socket.socket() as client:
+            return client.connect_ex(("127.0.0.1", int(url.rsplit(":", 1)[1]))) == errno.ECONNREFUSED
+
+    large = json.dumps({"type": "record", "name": "r", "doc": "x" * 500_000, "fields": []})
+    assert post(f"{first}/subjects/large/versions", {"schema": large})["id"] == 1
+    with contextlib.closing(http.client.HTTPConnection(first.removeprefix("http://"), timeout=60)) as kept_alive:
+        kept_alive.request("GET", "/schemas/ids/1")
+        assert json.loads(json.load(kept_alive.getresponse())["schema"]) == json.loads(large)
+        assert cluster.call("stop_registry", node=1) == OK
+        assert kept_alive.sock.recv(1) == b""
+    assert is_refused(first) and register_schema(second, "s") == 2
+    assert cluster.call("stop_registry") == OK
+    assert is_refused(second) and cluster.produce(cluster.call("leader", topic="t")["node"], "t") == (0, 0)
+    assert [cluster.call(command, node=2) for command in ("stop", "start")] == [OK, OK]
+    assert is_refused(second), "a restart of the node does not start its registry"
+    assert cluster.call("start_registry") == OK
+    assert [register_schema(url, "s") for url in (first, second)] == [2, 2]
+    assert cluster.call("kill", node=2) == OK
+    assert is_refused(second) and not is_refused(first)
+
+
 def test_settings_apply_and_the_variables_of_the_application_do_not(run):
     cluster = run("-onum.partitions=4", "-ooffsets.topic.num.partitions=2", "--topic=default", "--topic=two:2",
                   env={"KAFKA_LOG4J_ROOT_LOGLEVEL": "off", "OTTLA_LOG_FORMAT": "invalid", "CLUSTER_ID": "other"}).ready()
@@ -221,6 +285,7 @@ def test_a_wrong_command_gets_an_error_and_the_cluster_continues(run):
         (b'{"command":"kill"}', "missing field `node`"),
         (b'{"command":"create_topic","topic":"u","partition":3}', "unknown field `partition`"),
         (b'{"command":"kill","node":2}', "node 2 does not exist"),
+        (b'{"command":"stop_registry","node":2}', "node 2 does not exist"),
         (b'{"command":"start","node":0}', "node 0 does not exist"),
         (b'{"command":"start","node":1}', "node 1 is already running"),
         (b'{"command":"resume","node":1}', "node 1 is running"),
@@ -250,12 +315,27 @@ def test_a_wrong_command_gets_an_error_and_the_cluster_continues(run):
     (["-ohttp.listener="], "http.listener is assigned by the cluster"),
     (["-orest.listener="], "rest.listener is assigned by the cluster"),
     (["-ooffsets.topic.replication.factor=3"], "exceeds the number of nodes"),
+    (["--nodes=3", "--port=0,0"], "--port has 2 ports, but the number of nodes is 3"),
+    (["--nodes=2", "--registry-port=65535"], "2 ports from 65535 exceed 65535"),
+    (["--listener=plaintext"], "already has a listener of that name"),
     (["--topic=a/b"], "cannot create topic a/b"),
 ])
 def test_a_failed_start_reports_its_cause(run, options, cause):
     command = run(*options)
     assert cause in command.read()["error"]
     command.assert_cleaned_up(status=1)
+
+
+@pytest.mark.parametrize(("listener", "cause"), [
+    ("A://localhost:1", "is not a listener name"),
+    ("A,protocol=TLS", "the protocol must be"),
+    ("A,port=x", "is not a port"),
+    ("A,advertised=h", "is not protocol=, host=, port= or advertise="),
+])
+def test_a_malformed_listener_is_a_usage_error(run, listener, cause):
+    command = run(f"--listener={listener}")
+    assert cause in command.process.stderr.read().decode()
+    command.assert_cleaned_up(status=2)
 
 
 def test_a_temporary_directory_with_a_comma_is_rejected(run, tmp_path):

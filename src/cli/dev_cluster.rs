@@ -215,6 +215,7 @@ fn controllers(nodes: u16) -> u16 {
 fn topology(args: &DevClusterArgs) -> Topology {
     Topology {
         host: "localhost",
+        first_id: 1,
         broker_ports: (0..args.nodes).map(|index| args.port + index).collect(),
         controller_ports: (0..controllers(args.nodes)).map(|index| args.port + args.nodes + index).collect(),
     }

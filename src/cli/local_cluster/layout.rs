@@ -44,7 +44,12 @@ impl Layout {
         reject_assigned(&settings, ASSIGNED_SETTINGS)?;
         let mut layout = Layout {
             cluster_id: uuid_to_base64(Seeds::os().rng().kafka_uuid()),
-            topology: Topology { host: "127.0.0.1", broker_ports: Vec::new(), controller_ports: Vec::new() },
+            topology: Topology {
+                host: "127.0.0.1",
+                first_id: 1,
+                broker_ports: Vec::new(),
+                controller_ports: Vec::new(),
+            },
             reserved: Vec::new(),
             settings,
             data_dir: TempDir::with_prefix("ottla-test-").map_err(|e| {

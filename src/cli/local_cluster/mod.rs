@@ -12,10 +12,12 @@ use crate::types::{CollectBTree, NodeId};
 /// The most nodes that a command starts.
 pub(super) const NODES_MAX: u8 = 9;
 
-/// The addresses of a cluster whose nodes listen on 127.0.0.1. Node IDs start at 1.
+/// The addresses of a cluster whose nodes listen on 127.0.0.1.
 pub(crate) struct Topology {
     /// The advertised host.
     pub(super) host: &'static str,
+    /// The other node IDs count up from this one.
+    pub(super) first_id: NodeId,
     pub(super) broker_ports: Vec<u16>,
     /// The first nodes are also controllers.
     pub(super) controller_ports: Vec<u16>,
@@ -23,14 +25,20 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn node_ids(&self) -> RangeInclusive<NodeId> {
-        1..=self.broker_ports.len() as NodeId
+        self.first_id..=self.first_id + self.broker_ports.len() as NodeId - 1
+    }
+
+    /// The position of a node, which must exist.
+    pub(super) fn index(&self, id: NodeId) -> usize {
+        (id - self.first_id) as usize
     }
 
     pub(crate) fn check_node(&self, id: NodeId) -> Result<(), String> {
         match self.node_ids().contains(&id) {
             true => Ok(()),
             false => {
-                Err(format!("node {id} does not exist: the node IDs are 1 to {}", self.node_ids().end()))
+                let (first, last) = self.node_ids().into_inner();
+                Err(format!("node {id} does not exist: the node IDs are {first} to {last}"))
             }
         }
     }
@@ -38,11 +46,11 @@ impl Topology {
     /// True if `nodes` include a majority of the controllers.
     pub(crate) fn is_quorum(&self, nodes: impl IntoIterator<Item = NodeId>) -> bool {
         let controllers = self.controller_ports.len();
-        2 * nodes.into_iter().filter(|id| *id as usize <= controllers).count() > controllers
+        2 * nodes.into_iter().filter(|id| self.index(*id) < controllers).count() > controllers
     }
 
     pub(super) fn address(&self, id: NodeId) -> String {
-        format!("{}:{}", self.host, self.broker_ports[id as usize - 1])
+        format!("{}:{}", self.host, self.broker_ports[self.index(id)])
     }
 
     pub(crate) fn bootstrap_servers(&self) -> String {
@@ -51,14 +59,17 @@ impl Topology {
 
     /// The identity, listeners and replication settings of a node.
     pub(super) fn settings(&self, id: NodeId) -> Props {
-        let (index, nodes) = (id as usize - 1, self.broker_ports.len());
+        let (index, nodes) = (self.index(id), self.broker_ports.len());
         let mut listeners = format!("PLAINTEXT://127.0.0.1:{}", self.broker_ports[index]);
         let mut roles = "broker";
         if let Some(port) = self.controller_ports.get(index) {
             listeners.push_str(&format!(",CONTROLLER://127.0.0.1:{port}"));
             roles = "broker,controller";
         }
-        let voters = (1..).zip(&self.controller_ports).map(|(id, port)| format!("{id}@{}:{port}", self.host));
+        let voters = self
+            .node_ids()
+            .zip(&self.controller_ports)
+            .map(|(id, port)| format!("{id}@{}:{port}", self.host));
         let (replicas, min_isr) = (nodes.min(3).to_string(), if nodes < 3 { "1" } else { "2" });
         props(&[
             ("node.id", &id.to_string()),

@@ -1,6 +1,7 @@
 //! A node as a child process.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal};
@@ -9,7 +10,7 @@ use tokio::process::{Child, Command};
 /// The command `ottla start --cluster-id ID`. On Linux, the node receives `orphan_signal` when the spawning thread exits, because
 /// `kill_on_drop` does nothing after SIGKILL.
 pub(in crate::cli) fn start_command(cluster_id: &str, orphan_signal: Signal) -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = Command::new(own_executable()?);
     command.args(["start", "--cluster-id", cluster_id]).stdin(Stdio::null()).kill_on_drop(true);
     #[cfg(target_os = "linux")]
     {
@@ -27,6 +28,15 @@ pub(in crate::cli) fn start_command(cluster_id: &str, orphan_signal: Signal) -> 
     #[cfg(not(target_os = "linux"))]
     let _ = orphan_signal;
     Ok(command)
+}
+
+/// Linux appends " (deleted)" to the path of a binary that has no name, such as the one that the jar runs where no directory is private.
+/// Another user could create a file with that path.
+fn own_executable() -> io::Result<PathBuf> {
+    let path = std::env::current_exe()?;
+    let is_deleted =
+        cfg!(target_os = "linux") && path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
+    Ok(if is_deleted { PathBuf::from("/proc/self/exe") } else { path })
 }
 
 /// `None` once the node has been reaped, because another process may then have its ID.

@@ -4,9 +4,11 @@
 //! exit passes through [`TestCluster::close`].
 
 mod cluster;
+mod listeners;
 mod nodes;
 mod protocol;
 mod readiness;
+mod registry_relay;
 mod settings;
 
 use std::io::{self, IsTerminal as _};
@@ -16,10 +18,12 @@ use clap::Args;
 use serde_json::json;
 
 use self::cluster::TestCluster;
+use self::listeners::ExtraListener;
 use self::protocol::{Channel, Command, TopicSpec};
 use super::commands::interrupt::interrupted;
 use super::local_cluster::NODES_MAX;
 use crate::env::Env;
+use crate::types::NodeId;
 
 #[derive(Args)]
 pub(super) struct TestClusterArgs {
@@ -35,6 +39,21 @@ pub(super) struct TestClusterArgs {
     /// Use TLS, SCRAM and ACLs, and report the client settings of an admin user
     #[arg(long)]
     secure: bool,
+    /// The ID of the first node. The other nodes count up from it
+    #[arg(long, value_name = "ID", default_value_t = 1, value_parser = clap::value_parser!(NodeId).range(0..=i64::from(NodeId::MAX - NodeId::from(NODES_MAX))))]
+    first_node_id: NodeId,
+    /// The Kafka port of the first node, from which the others count up, or that of each node. 0 is a free port
+    #[arg(long = "port", value_name = "PORT[,PORT...]", value_delimiter = ',')]
+    ports: Vec<u16>,
+    /// The port of the schema registry, in the form of --port
+    #[arg(long = "registry-port", value_name = "PORT[,PORT...]", value_delimiter = ',')]
+    registry_ports: Vec<u16>,
+    /// Another listener for Kafka clients. The keys are protocol, host, port and advertise, as in DOCKER,host=0.0.0.0,advertise=host.docker.internal
+    #[arg(long = "listener", value_name = "NAME[,KEY=VALUE...]")]
+    listeners: Vec<ExtraListener>,
+    /// Log a warning for an unknown setting, as Kafka does, instead of failing
+    #[arg(long)]
+    allow_unknown_settings: bool,
 }
 
 pub(super) fn run(env: &Env, args: &TestClusterArgs) -> ExitCode {
@@ -77,7 +96,7 @@ enum Ending {
 async fn run_cluster(env: &Env, args: &TestClusterArgs, channel: &mut Channel) -> Result<Ending, String> {
     // The handlers are installed before there is anything to clean up.
     let interrupted = interrupted().map_err(|e| e.to_string())?;
-    let mut cluster = TestCluster::new(env, args)?;
+    let mut cluster = TestCluster::new(env, args).await?;
     let outcome = tokio::select! {
         biased;
         () = interrupted => Ok(Ending::Silent),

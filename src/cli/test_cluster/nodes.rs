@@ -63,6 +63,11 @@ impl Nodes {
         self.states.iter().filter(|(_, it)| matches!(it, State::Running(_))).map(|(id, _)| *id).collect()
     }
 
+    /// True if the node is running or paused.
+    pub(super) fn has_process(&self, id: NodeId) -> bool {
+        matches!(self.states[&id], State::Running(_) | State::Paused(_))
+    }
+
     /// Describes each node that is not running.
     pub(super) fn outages(&self) -> impl Iterator<Item = String> {
         self.states

@@ -27,6 +27,8 @@ pub(super) enum Command {
     Start { node: NodeId },
     Pause { node: NodeId },
     Resume { node: NodeId },
+    StopRegistry { node: Option<NodeId> },
+    StartRegistry { node: Option<NodeId> },
     Leader { topic: String, partition: Option<i32> },
     CreateTopic(TopicSpec),
     Logs { lines: Option<usize> },

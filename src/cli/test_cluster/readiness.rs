@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::protocol::TopicSpec;
 use super::settings::ClusterSettings;
-use crate::admin::cluster::{self, EndpointType};
+use crate::admin::cluster::{self, ClusterDescription, EndpointType};
 use crate::admin::requests::{self, OffsetQuery, RequestedPartition};
 use crate::admin::topics::{self, NewTopic, PartitionState, Topic};
 use crate::admin::{AdminClient, AdminError, ClientSettings, CoordinatorKind, KafkaError, Target};
@@ -198,7 +198,15 @@ impl<'a> Probe<'a> {
     /// Every running node knows that exactly the running nodes are unfenced. Metadata would still list a broker that was just fenced.
     async fn check_brokers(&self) -> Result<(), AdminError> {
         for &id in &self.running {
-            let nodes = cluster::describe(&*self.client(id).await?, EndpointType::Broker).await?.nodes;
+            let ClusterDescription { id: cluster_id, nodes } =
+                cluster::describe(&*self.client(id).await?, EndpointType::Broker).await?;
+            // Another server can take a fixed port while the node does not listen on it.
+            if cluster_id != self.settings.layout.cluster_id {
+                let address = self.settings.layout.topology.address(id);
+                return Err(AdminError::Other(format!(
+                    "another cluster listens on {address}, the address of node {id}"
+                )));
+            }
             let brokers: Vec<NodeId> = nodes.iter().filter(|it| !it.is_fenced).map(|it| it.id).collect();
             if brokers != self.running {
                 return not_yet(format!("node {id} lists the brokers {brokers:?}, not {:?}", self.running));
@@ -282,14 +290,14 @@ impl<'a> Probe<'a> {
         Ok(())
     }
 
-    /// Every running node has producer IDs to assign, and listens on its HTTP ports.
+    /// Every running node has producer IDs to assign, and listens on its other ports.
     async fn check_services(&self) -> Result<(), AdminError> {
         for &id in &self.running {
             let request = InitProducerIdRequest::default().with_transactional_id(None);
             let response = self.client(id).await?.call(Target::Any, 0..=4, &request).await?;
             check_codes([response.error_code], &format!("InitProducerId on node {id}"))?;
-            for &port in &self.settings.node(id).http_ports {
-                if let Err(error) = self.env.net.connect("127.0.0.1", port).await {
+            for (host, port) in &self.settings.node(id).other_addresses {
+                if let Err(error) = self.env.net.connect(host, *port).await {
                     return not_yet(format!("node {id} does not listen on port {port}: {error}"));
                 }
             }

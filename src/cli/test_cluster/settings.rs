@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use super::TestClusterArgs;
+use super::listeners::{LOOPBACK, check_names, per_node};
+use super::registry_relay::RegistryPorts;
 use crate::cli::local_cluster::layout::{Layout, reject_assigned};
 use crate::cli::local_cluster::props;
 use crate::cli::local_cluster::secure::{ADMIN, Credentials, MECHANISMS};
@@ -13,6 +15,8 @@ use crate::cli::{CliError, Environment, overrides, read_properties, warnings};
 use crate::config::{BrokerConfig, ConfigWarning, Layers, Props};
 use crate::env::Env;
 use crate::types::{CollectBTree, NodeId};
+
+pub(super) const NO_REGISTRY: &str = "this binary was built without the schema registry";
 
 /// What a test cluster adds to the development defaults of `ottla start`. The reference of the command lists them.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -50,8 +54,9 @@ const ASSIGNED_SETTINGS: &[&str] = &[
 pub(super) struct NodeSettings {
     pub(super) args: StartArgs,
     pub(super) log_file: PathBuf,
-    /// The ports of the HTTP listener, the REST API and the schema registry.
-    pub(super) http_ports: Vec<u16>,
+    /// The hosts and ports of the HTTP listener, the REST API, the schema registry and the extra listeners.
+    pub(super) other_addresses: Vec<(String, u16)>,
+    pub(super) registry: Option<RegistryPorts>,
 }
 
 pub(super) struct ClusterSettings {
@@ -69,10 +74,26 @@ impl ClusterSettings {
         check(&settings, args).map_err(CliError::Other)?;
         let pairs: Vec<_> = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
         let mut layout = Layout::new(args.nodes, &pairs).map_err(CliError::Other)?;
+        layout.topology.first_id = args.first_node_id;
+        let fixed = per_node("--port", &args.ports, args.nodes).map_err(CliError::Other)?;
+        apply_fixed(&mut layout.topology.broker_ports, fixed);
+        let mut reserve_or_fix = |option: &str, fixed: &[u16]| {
+            let mut ports = layout.reserve_ports(args.nodes).map_err(CliError::Other)?;
+            apply_fixed(&mut ports, per_node(option, fixed, args.nodes).map_err(CliError::Other)?);
+            Ok::<_, CliError>(ports)
+        };
+        let mut extra = Vec::new();
+        for listener in &args.listeners {
+            let ports = reserve_or_fix(&listener.option(), listener.port.as_slice())?;
+            extra.push((listener, listener.advertised(&ports).map_err(CliError::Other)?, ports));
+        }
+        let has_registry = cfg!(feature = "schema-registry");
+        let registry_ports =
+            has_registry.then(|| reserve_or_fix("--registry-port", &args.registry_ports)).transpose()?;
         let mut reserve = || layout.reserve_ports(args.nodes).map_err(CliError::Other);
         let http_ports = reserve()?;
         let rest_ports = reserve()?;
-        let registry_ports = cfg!(feature = "schema-registry").then(&mut reserve).transpose()?;
+        let node_registry_ports = has_registry.then(&mut reserve).transpose()?;
         let internal_ports = args.secure.then(reserve).transpose()?;
 
         let credentials = Credentials::in_dir(layout.data_dir());
@@ -92,12 +113,14 @@ impl ClusterSettings {
             });
         }
 
-        let address = |port: u16| format!("127.0.0.1:{port}");
+        let address = |port: u16| format!("{LOOPBACK}:{port}");
         let url = |port: u16| format!("{}://{}", if args.secure { "https" } else { "http" }, address(port));
         let (mut nodes, mut described) = (Vec::new(), Vec::new());
         for (index, id) in layout.topology.node_ids().enumerate() {
-            let (http, registry) = (http_ports[index], registry_ports.as_ref().map(|ports| ports[index]));
-            let rest = rest_ports[index];
+            let (http, rest) = (http_ports[index], rest_ports[index]);
+            let registry = registry_ports.as_ref().zip(node_registry_ports.as_ref());
+            let registry = registry
+                .map(|(reported, node)| RegistryPorts { reported: reported[index], node: node[index] });
             let start_args = layout.start_args(id, |topology, settings| {
                 settings.extend(props(DEFAULTS));
                 settings.extend(props(&[
@@ -105,11 +128,14 @@ impl ClusterSettings {
                     ("http.listener.fallback", "false"),
                     ("rest.listener", &address(rest)),
                     ("rest.listener.fallback", "false"),
-                    ("schema.registry.listener", &registry.map(address).unwrap_or_default()),
+                    ("schema.registry.listener", &registry.map(|it| address(it.node)).unwrap_or_default()),
                     ("schema.registry.listener.fallback", "false"),
                 ]));
                 if let Some(ports) = &internal_ports {
                     credentials.secure(settings, id, topology, ports[index]);
+                }
+                for (listener, advertised, ports) in &extra {
+                    listener.add_to(settings, ports[index], &advertised[index]);
                 }
             });
             let start_args = start_args.map_err(CliError::Other)?;
@@ -123,19 +149,29 @@ impl ClusterSettings {
                 credentials.format_node(env, &BrokerConfig::new(&layers)?, &layout.cluster_id)?;
             }
             let log_file = layout.node_dir(id).with_extension("log");
+            let listeners: Props = extra
+                .iter()
+                .map(|(it, advertised, _)| (it.name.clone(), advertised[index].clone()))
+                .collect_btree();
             described.push(json!({
                 "id": id,
                 "address": layout.topology.address(id),
-                "schema_registry_url": registry.map(url),
+                "listeners": listeners,
+                "schema_registry_url": registry.map(|it| url(it.reported)),
                 "rest_url": url(rest),
                 "http_url": url(http),
                 "log_file": log_file.to_string_lossy(),
             }));
-            let http_ports = registry.into_iter().chain([http, rest]).collect();
-            nodes.push(NodeSettings { args: start_args, log_file, http_ports });
+            let own = registry.map(|it| it.node).into_iter().chain([http, rest]).map(|port| (LOOPBACK, port));
+            let all = own.chain(extra.iter().map(|(it, _, ports)| (it.local_host(), ports[index])));
+            let other_addresses = all.map(|(host, port)| (host.to_owned(), port)).collect();
+            nodes.push(NodeSettings { args: start_args, log_file, other_addresses, registry });
         }
+        let listeners: Props =
+            extra.iter().map(|(it, advertised, _)| (it.name.clone(), advertised.join(","))).collect_btree();
         let description = json!({
             "bootstrap_servers": layout.topology.bootstrap_servers(),
+            "listeners": listeners,
             "schema_registry_url": described[0]["schema_registry_url"],
             "schema_registry_urls": registry_ports.map(|ports| Vec::from_iter(ports.into_iter().map(url)).join(",")),
             "rest_url": described[0]["rest_url"],
@@ -149,20 +185,31 @@ impl ClusterSettings {
 
     /// The node must exist.
     pub(super) fn node(&self, id: NodeId) -> &NodeSettings {
-        &self.nodes[id as usize - 1]
+        &self.nodes[self.layout.topology.index(id)]
     }
+}
+
+/// A fixed port of 0 leaves the free one.
+fn apply_fixed(ports: &mut [u16], fixed: Vec<u16>) {
+    ports.iter_mut().zip(fixed).filter(|(_, fixed)| *fixed != 0).for_each(|(port, fixed)| *port = fixed);
 }
 
 /// Rejects the settings that a node would accept, but with which the cluster is never ready or the test is not what it seems.
 fn check(settings: &Props, args: &TestClusterArgs) -> Result<(), String> {
     reject_assigned(settings, ASSIGNED_SETTINGS)?;
+    check_names(args)?;
+    if !args.registry_ports.is_empty() && !cfg!(feature = "schema-registry") {
+        return Err(format!("--registry-port: {NO_REGISTRY}"));
+    }
     if args.secure {
         // The nodes themselves are super users.
         reject_assigned(settings, &["super.users"])?;
     }
     // A node only logs a warning, and a test that passes does not show its log.
     for warning in warnings(settings) {
-        if let ConfigWarning::Unknown { key, intended } = warning {
+        if let ConfigWarning::Unknown { key, intended } = warning
+            && !args.allow_unknown_settings
+        {
             let hint = intended.map(|it| format!(" Did you mean {it}?")).unwrap_or_default();
             return Err(format!("Unknown configuration {key}.{hint}"));
         }
