@@ -60,7 +60,8 @@ fn health(diagnosis: &Diagnosis, topics: &[Topic]) -> Notice {
     let mut notice = Notice::new(tone, title, "");
     let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let degraded = partitions.filter(|(_, it)| it.leader.is_none() || it.isr.len() < it.replicas.len());
-    if let Some((topic, worst)) = degraded.min_by_key(|(topic, it)| (it.leader.is_some(), topic.is_internal))
+    if let Some((topic, worst)) =
+        degraded.min_by_key(|(topic, it)| (it.leader.is_some(), topic::is_internal(topic)))
     {
         let label = format!("Explain {}-{}", topic.name, worst.index);
         notice = notice
@@ -176,7 +177,7 @@ pub(super) async fn show(cx: &Context) -> Outcome<Reply> {
         0 => format!("{} of {}", count(Liveness::Online), cluster.nodes.len()),
         _ => "Unknown".to_owned(),
     };
-    let own = topics.iter().filter(|topic| !topic.is_internal);
+    let own = topics.iter().filter(|topic| !topic::is_internal(topic));
     let tiles = Facts::tiles(vec![
         ("Brokers online", Span::text(&online)),
         ("Topics", Span::count(own.clone().count())),

@@ -16,6 +16,12 @@ use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
 use crate::admin::{AdminError, KafkaError, configs};
 use crate::types::{CollectBTree, ErrorCode};
 
+/// Metadata does not flag the schema registry's topic as internal, because to Kafka it is an ordinary one. An outside registry uses
+/// the same name, so this does not depend on the `schema-registry` feature.
+pub(super) fn is_internal(topic: &Topic) -> bool {
+    topic.is_internal || topic.name == "_schemas"
+}
+
 /// The topic that the request names.
 pub(super) async fn load(cx: &Context) -> Outcome<Topic> {
     let name = cx.text("topic");

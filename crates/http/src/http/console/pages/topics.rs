@@ -21,7 +21,7 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
     let is_shown = |topic: &Topic| match cx.text("show") {
         "all" => true,
         "degraded" => topic::status(topic).0 != Tone::Good,
-        _ => !topic.is_internal,
+        _ => !topic::is_internal(topic),
     };
     topics.retain(|topic| is_shown(topic) && cx.matches(&[&topic.name]));
     let mut pager = cx.pager(topics.len());
@@ -40,7 +40,7 @@ pub(super) async fn list(cx: &Context) -> Outcome<Reply> {
     let mut table = Table::new(&columns, cx.empty(empty)).paged(pager);
     for topic in shown {
         let mut name = vec![Span::topic(&topic.name)];
-        name.extend(topic.is_internal.then(|| Span::badge(Tone::Neutral, "internal")));
+        name.extend(topic::is_internal(topic).then(|| Span::badge(Tone::Neutral, "internal")));
         let (tone, status) = topic::status(topic);
         table.push(row![
             name,
