@@ -1,5 +1,6 @@
 //! Subjects, their versions, and the differences between versions.
 
+pub(super) mod produce;
 mod register;
 
 use std::time::Duration;
