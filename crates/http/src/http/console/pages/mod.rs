@@ -22,6 +22,7 @@ mod overview;
 mod produce;
 mod quotas;
 mod reassignments;
+mod record_numbers;
 mod record_search;
 mod record_view;
 mod records;

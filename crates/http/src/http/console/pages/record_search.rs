@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::record_numbers::{hex, readings};
 use super::text::is_hidden;
 
 const JSON_PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ',', ':'];
@@ -11,18 +12,33 @@ const JSON_PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ',', ':'];
 pub(super) struct RecordSearch {
     literal: Regex,
     json: Regex,
+    /// Trimmed, and in lower case.
+    text: String,
 }
 
 impl RecordSearch {
     pub(super) fn new(text: &str) -> Result<RecordSearch, regex::Error> {
         let compile = |pattern: &str| RegexBuilder::new(pattern).case_insensitive(true).build();
         let json = json_pattern(&String::from_utf8_lossy(&decode_escapes(text.as_bytes())));
-        Ok(RecordSearch { literal: compile(&regex::escape(text))?, json: compile(&json)? })
+        let (literal, json) = (compile(&regex::escape(text))?, compile(&json)?);
+        Ok(RecordSearch { literal, json, text: text.trim().to_lowercase() })
     }
 
     pub(super) fn is_match(&self, bytes: &[u8]) -> bool {
         let may_be_json = matches!(bytes.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
         self.literal.is_match(bytes) || may_be_json && self.json.is_match(&decode_escapes(bytes))
+    }
+
+    /// True if `bytes` are shown as a number that contains the text. Their hex must match whole, or 42 would find 66.
+    pub(super) fn is_number_match(&self, bytes: &[u8]) -> bool {
+        let (readings, text) = (readings(bytes), self.text.as_str());
+        if readings.is_empty() || text.is_empty() {
+            return false;
+        }
+        readings
+            .iter()
+            .any(|it| it.number.contains(text) || text.strip_suffix(it.suffix) == Some(it.number.as_str()))
+            || text.contains(' ') && text == hex(bytes)
     }
 }
 

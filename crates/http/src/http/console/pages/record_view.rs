@@ -1,9 +1,10 @@
-//! Shows the bytes of a record as JSON, text or hex, truncated to what a page can hold.
+//! Shows the bytes of a record as JSON, text, a number or hex, truncated to what a page can hold.
 
 use std::fmt::Write as _;
 
 use askama::Template;
 
+use super::record_numbers::{Reading, hex, is_binary, readings};
 use super::record_search::decode_escapes;
 use super::text::{self, Url, is_hidden};
 use super::view::{Span, Tone};
@@ -13,6 +14,8 @@ use crate::types::{Ms, Offset, TopicPartition};
 
 /// The bytes of a key or a value in the summary line of a record.
 const SUMMARY_BYTES: usize = 160;
+/// Hex up to this length is never clipped in a summary if it begins with zeros, as a windowed numeric key of Kafka Streams does.
+const UNCLIPPED_BYTES_MAX: usize = 20;
 /// Deeper levels of JSON are not indented further, because indentation grows with the square of the depth.
 const INDENT_LEVELS_MAX: usize = 12;
 
@@ -99,6 +102,11 @@ impl Runs {
         }
     }
 
+    fn push_reading(&mut self, reading: &Reading) {
+        self.run("unclipped").push_str(&reading.number);
+        self.run("muted").push_str(reading.suffix);
+    }
+
     fn push_hex(&mut self, bytes: &[u8]) {
         let out = self.run("");
         for (line, chunk) in bytes.chunks(16).enumerate() {
@@ -121,10 +129,6 @@ fn json_token_length(json: &[u8]) -> usize {
         return text.iter().position(is_end).map_or(json.len(), |end| end + 2);
     }
     json.iter().position(is_delimiter).map_or(json.len(), |end| end.max(1))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ")
 }
 
 /// At most `bytes_max` bytes, which do not end within a character.
@@ -161,6 +165,8 @@ impl Excerpt {
                 let size = text::size(stored.unwrap_or_default().len() as u64);
                 Some(Ok(format!("{size}, decoded with {} schema {id}{name}", label.schema_type)))
             }
+            // Every small 64-bit integer begins like a record with the schema id 0.
+            Decoded::Failed(_) if matches!(stored, Some([0, 0, 0, 0, 0, _, _, _])) => None,
             Decoded::Failed(why) => Some(Err(text::visible(why))),
             Decoded::Skipped | Decoded::NoSchemaId => None,
         };
@@ -176,14 +182,13 @@ impl Excerpt {
         parsed.map_or_else(|error| error.is_eof() && self.is_truncated(), |_| true)
     }
 
-    fn is_binary(&self) -> bool {
-        let controls = self.bytes.iter().filter(|it| it.is_ascii_control() && !it.is_ascii_whitespace());
-        str::from_utf8(&self.bytes).is_err() || controls.count() * 8 > self.bytes.len()
+    fn readings(&self) -> Vec<Reading> {
+        if self.is_truncated() { Vec::new() } else { readings(&self.bytes) }
     }
 
     fn format(&self, wanted: Option<Format>) -> Format {
         match wanted {
-            None if self.is_binary() => Format::Hex,
+            None if is_binary(&self.bytes) => Format::Hex,
             None if matches!(self.bytes.trim_ascii_start(), [b'{' | b'[', ..]) && self.is_json() => {
                 Format::Json
             }
@@ -194,14 +199,20 @@ impl Excerpt {
     }
 
     fn push_line(&self, out: &mut Runs, wanted: Option<Format>, bytes_max: usize) {
-        let shown = prefix(&self.bytes, bytes_max);
+        let (shown, format) = (prefix(&self.bytes, bytes_max), self.format(wanted));
         match self.length {
             None => out.run("muted").push_str("null"),
             Some(0) => out.run("muted").push_str("empty"),
-            _ if wanted.map_or_else(|| self.is_binary(), |it| it == Format::Hex) => {
-                out.run("").push_str(&hex(shown))
+            _ if wanted.is_none()
+                && let Some(reading) = self.readings().first() =>
+            {
+                out.push_reading(reading)
             }
-            _ if self.format(wanted) == Format::Json => out.push("", &decode_escapes(shown), &[]),
+            _ if format == Format::Hex => {
+                let is_unclipped = shown.len() <= UNCLIPPED_BYTES_MAX && shown.starts_with(&[0, 0]);
+                out.run(if is_unclipped { "unclipped" } else { "" }).push_str(&hex(shown))
+            }
+            _ if format == Format::Json => out.push("", &decode_escapes(shown), &[]),
             _ => out.push("", shown, &[]),
         }
         if self.length > Some(shown.len()) {
@@ -215,9 +226,16 @@ impl Excerpt {
             self.push_line(&mut body, wanted, 0);
             return Section { title, note: String::new(), class: "text", body };
         };
+        let readings = if format == Format::Hex { self.readings() } else { Vec::new() };
+        for reading in &readings {
+            body.push_reading(reading);
+            body.run("").push('\n');
+        }
         match format {
             Format::Json => body.push_json(&self.bytes),
             Format::Text => body.push("", &self.bytes, &['\n', '\t']),
+            // A dump pads its line to 16 bytes, which would not fit on a phone.
+            Format::Hex if !readings.is_empty() => body.run("").push_str(&hex(&self.bytes)),
             Format::Hex => body.push_hex(&self.bytes),
         }
         let mut note = match &self.decoding {
@@ -231,7 +249,8 @@ impl Excerpt {
             _ = write!(note, ", truncated to the first {}", text::size(self.bytes.len() as u64));
         }
         if let Some(Err(why)) = &self.decoding {
-            _ = write!(note, ". Not decoded with {why}");
+            let lead = if readings.is_empty() { "Not" } else { "It may have a schema id, but is not" };
+            _ = write!(note, ". {lead} decoded with {why}");
         }
         Section { title, note, class: if format == Format::Hex { "hex" } else { "text" }, body }
     }
@@ -314,17 +333,21 @@ impl RecordView {
             .with("offset", &self.offset.to_string())
     }
 
+    /// A key is rarely JSON, so asking for JSON leaves its format open.
+    fn key_format(&self) -> Option<Format> {
+        self.format.filter(|format| *format != Format::Json)
+    }
+
     fn summary(&self) -> [Runs; 2] {
-        [&self.key, &self.value].map(|excerpt| {
+        [(&self.key, self.key_format()), (&self.value, self.format)].map(|(excerpt, format)| {
             let mut line = Runs::default();
-            excerpt.push_line(&mut line, self.format, SUMMARY_BYTES);
+            excerpt.push_line(&mut line, format, SUMMARY_BYTES);
             line
         })
     }
 
     fn sections(&self) -> Vec<Section> {
-        // A key is rarely JSON, so asking for JSON leaves its format open.
-        let key_format = self.format.filter(|format| *format != Format::Json);
+        let key_format = self.key_format();
         let mut sections =
             vec![self.key.section("Key", key_format), self.value.section("Value", self.format)];
         if self.header_count > 0 {
