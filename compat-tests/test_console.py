@@ -2,6 +2,7 @@
 import json
 import re
 import signal
+import struct
 import subprocess
 import time
 
@@ -439,6 +440,38 @@ def test_foreign_bytes_stay_text_and_are_exported_without_loss(console, cluster)
     assert "has no record at offset 3" in console.open("/topic/record", topic="foreign", partition=0, offset=3)
 
 
+def test_keys_and_values_of_4_and_8_bytes_are_shown_and_found_as_numbers(console, cluster):
+    create_topics(cluster, "numeric")
+    written = [
+        (struct.pack(">q", 42), struct.pack(">i", -7), "42 as int64", "-7 as int32"),
+        (struct.pack(">q", 66), struct.pack(">d", 19.5), "66 as int64", "19.5 as float64"),
+        (struct.pack(">q", -2**63), struct.pack(">q", LONG_AGO), "-9223372036854775808 as int64", "1700000000000 as int64"),
+        (b"order-17", b"paid", "order-17", "paid"),
+        (struct.pack(">qq", 5, 6), struct.pack(">f", 2.5), struct.pack(">qq", 5, 6).hex(" "), "1075838976 as int32"),
+    ]
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for offset, (key, value, *_) in enumerate(written):
+        producer.produce("numeric", value, key, headers={"origin": struct.pack(">q", 900 + offset)})
+    assert producer.flush(60) == 0
+    console.open("/topic/records", topic="numeric", **{"from": "oldest"})
+    assert [it[2:] for it in console.records()] == [it[2:] for it in written] and not console.clipped()
+    console.submit("Show", format="hex")
+    assert console.records()[0][2:] == ("00 00 00 00 00 00 00 2a", "ff ff ff f9") and not console.clipped()
+
+    searches = [("key", "42", [0]), ("key", "66 as int64", [1]), ("key", "00 00 00 00 00 00 00 42", [1]), ("value", "42", []), ("value", "-7", [0]),
+                ("", "19.5", [1]), ("", "2.5", [4]), ("headers", "903", [3]), ("", "int", []), ("", str(int.from_bytes(b"paid")), [])]
+    for scope, text, offsets in searches:
+        console.open("/topic/records", topic="numeric", q=text, **{"in": scope})
+        assert [it[1] for it in console.records()] == offsets, (scope, text)
+
+    console.open("/topic/record", topic="numeric", partition=0, offset=1)
+    assert [it.splitlines() for it in console.page.locator("pre").all_inner_texts()] == [
+        ["66 as int64", "00 00 00 00 00 00 00 42"],
+        ["19.5 as float64", "4626181979727986688 as int64", "40 33 80 00 00 00 00 00"],
+        ["origin: 901 as int64"],
+    ]
+
+
 def test_a_tail_shows_each_new_record_once(console, cluster):
     create_topics(cluster, "tailed", partitions=2)
     fill(cluster, "tailed", [b"old"])
@@ -612,8 +645,34 @@ def test_every_page_fits_a_narrow_screen_after_the_login(tab, secured):
     for path, query in PAGES:
         console.open(path, **query)
         assert console.page.locator(".notice[role=alert]").count() == 0 and "Cannot show" not in console.text(), path
-        assert console.page.evaluate("document.documentElement.scrollWidth") <= 360, path
+        assert console.page.evaluate("document.documentElement.scrollWidth") <= 360 and not console.clipped(), path
         assert console.page.evaluate("[...document.querySelectorAll('input:not([type=hidden]), select, textarea')].every(it => it.labels.length)"), path
+
+
+def test_a_phone_shows_the_lag_of_consumer_and_share_groups(tab, cluster):
+    topic, group, queue = (f"warehouse.shipments.{it}.eu-west-1.with-a-name-that-is-wider-than-a-phone" for it in ("events", "billing", "workers"))
+    create_topics(cluster, topic)
+    commit(cluster, group, topic, [0])
+    consumer = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": queue, "log_level": 0})
+    consumer.subscribe([topic])
+    member = Background(lambda: consumer.poll(0.1), consumer.close)
+    console = tab(cluster.node(1), viewport={"width": 360, "height": 740})
+
+    def shows(label, figures, path, **query):
+        console.open(path, **query)
+        console.reload_until(f"{path} shows {label}", lambda _: [row.get(label) for row in console.labelled_rows()] == figures)
+        assert not console.clipped(), path
+
+    try:
+        shows("Unsettled", ["0"], "/group", group=queue)
+    finally:
+        member.end()
+    fill(cluster, topic, [b"x"] * 12)
+    shows("Lag", ["12"], "/group", group=group)
+    shows("Waiting", ["12"], "/group", group=queue)
+    shows("Lag", ["12", "12"], "/groups", q="warehouse")
+    console.click("Group")
+    assert [row[0] for row in console.rows()] == [group, queue] and "sort=" in console.page.url
 
 
 def test_the_edit_links_of_the_settings_are_in_view(tab, cluster):

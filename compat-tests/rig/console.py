@@ -16,6 +16,11 @@ FLAGS = ["--disable-background-networking", "--disable-component-update", "--dis
          "--disable-site-isolation-trials"]
 WATCH_POLICY = "document.addEventListener('securitypolicyviolation', event => console.error('CSP violation: ' + event.violatedDirective))"
 COUNT_INJECTED = "document.querySelectorAll('#injected, main img, body script, [onerror]').length"
+# The texts of the table cells and record summaries that a user cannot read without scrolling sideways, or cannot read at all.
+CLIPPED = """[...document.querySelectorAll('main td:not(:empty), .record summary .unclipped')].filter(it => {
+  const [box, frame] = [it, it.closest('.scroll, .code')].map(each => each.getBoundingClientRect());
+  return !it.checkVisibility() || box.right > Math.min(frame.right, innerWidth) + 1 || it.scrollWidth > it.clientWidth + 1;
+}).map(it => it.textContent.trim())"""
 # Playwright's locators load a large script into every page, which doubles the CPU time of the tests.
 FILL_AND_CLICK = """([name, row, fields]) => {
   const find = (scope, selector, test = () => true) => {
@@ -130,6 +135,17 @@ class Console:
     def records(self) -> list[tuple[int, int, str, str]]:
         """The partition, offset, key and value in the summary of each listed record."""
         return [(int(partition.split()[1]), int(offset.split()[1]), key, value) for _, partition, offset, key, value in self.rows(".record summary")]
+
+    def clipped(self) -> list[str]:
+        return list(self.page.evaluate(CLIPPED))
+
+    def labelled_rows(self) -> list[dict[str, str]]:
+        """The cells of each row by the label that a narrow screen shows above them."""
+        script = "rows => rows.map(row => [...row.children].map(cell => [getComputedStyle(cell, '::before').content, cell.textContent.trim()]))"
+        return [{label.strip('"'): text for label, text in row} for row in self.page.eval_on_selector_all("main tbody tr", script)]
+
+    def tiles(self) -> dict[str, str]:
+        return {label: value for label, value in self.rows(".tiles > div")}
 
     def axe_findings(self, path: str | None = None, **query: object) -> list[str]:
         """The violations of axe-core's rules in both themes, on the current page or at `path`. Lists are checked up to their fifth row."""
