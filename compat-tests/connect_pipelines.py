@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import shutil
+import struct
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -12,10 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from confluent_kafka import IsolationLevel, TopicPartition
-from confluent_kafka.admin import OffsetSpec
-from rig import places, postgres
-from rig.admin import admin_at, answered, committed
+from rig import places, postgres, wire
+from rig.admin import committed
 from rig.broker import Broker, free_port
 from rig.cluster import Cluster
 from rig.connect import DISTRIBUTED, Worker
@@ -57,6 +56,16 @@ def by_row(changes: list[Change]) -> list[Change]:
 def rows(session: Session) -> list[tuple[int, str, int]]:
     found = (line.split("|") for line in session.run("SELECT id, customer, cents FROM orders ORDER BY id;"))
     return [(int(key), customer, int(cents)) for key, customer, cents in found]
+
+
+def leads_open_transaction(node: Broker) -> bool:
+    """Asks without a client library, whose cached leader epoch would be rejected after a kill."""
+    response = wire.ask_any([node], wire.fetch(1, TOPIC, 0, max_bytes=1, max_wait_ms=0))
+    if not response:
+        return False
+    # The topic's name is followed by the number of partitions and the partition's index.
+    error, high_watermark, last_stable = struct.unpack_from(">8xhqq", response, response.index(TOPIC.encode()) + len(TOPIC))
+    return error == wire.NO_ERROR and high_watermark > last_stable
 
 
 class Shop:
@@ -165,12 +174,7 @@ class Pipelines:
     @contextlib.contextmanager
     def open_transaction(self) -> Iterator[None]:
         """Enters once the topic has records above its last stable offset."""
-        admin, partition = admin_at(self.cluster.bootstrap), TopicPartition(TOPIC, 0)
-
-        def end(isolation: IsolationLevel) -> int:
-            return answered(lambda: admin.list_offsets({partition: OffsetSpec.latest()}, isolation_level=isolation)[partition].result(90)).offset
-
-        self.until("a transaction is open", lambda: end(IsolationLevel.READ_UNCOMMITTED) > end(IsolationLevel.READ_COMMITTED))
+        self.until("a transaction is open", lambda: any(map(leads_open_transaction, self.cluster.nodes)))
         yield
 
     @contextlib.contextmanager
