@@ -26,8 +26,9 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from rig import places, wire
@@ -43,6 +44,11 @@ HOST, RECORD_BYTES, TIMEOUT_SECONDS = "127.0.0.1", 1000, 300
 ROUND_TRIPS = {"NEAR": 0.0, "FAR": 0.1}
 POLL_SECONDS, WRITE_INTERVAL_SECONDS, STEADY_SECONDS = 0.01, 0.002, 2
 PARTITIONS_PER_TOPIC, RECORDS_PER_PARTITION = 100, 10
+# The rule of dev/src/bin/dev-tools/bench/warm_up.rs: the last span is compared with the one before, for at most the maximum.
+WARM_UP_SPAN_SECONDS, WARM_UP_MAX_SECONDS, WARM_UP_IMPROVEMENT, WARM_UP_ROUND_MB = 30, 300, 0.97, 1000
+# The warm-up's records leave the disks within about a second of their deletion.
+DELETE_PROMPTLY = {"log.retention.check.interval.ms": 1000, "log.segment.delete.delay.ms": 100, "log.initial.task.delay.ms": 100}
+WARM_UP_TOPIC_CONFIG = {"segment.bytes": str(16 * MIB)}
 # A part yields the name and the value of each figure.
 Figures = Iterator[tuple[str, float]]
 
@@ -50,7 +56,7 @@ Figures = Iterator[tuple[str, float]]
 class Workload:
     """Topics at the source, with a checksum of each partition's values in order."""
 
-    def __init__(self, source: Broker, name: str, partitions: int) -> None:
+    def __init__(self, source: Broker, name: str, partitions: int, config: dict[str, str] | None = None) -> None:
         self.pattern, self.records = f"{name}-.*", 0
         self.checksums = {(f"{name}-{n // PARTITIONS_PER_TOPIC}", n % PARTITIONS_PER_TOPIC): 0 for n in range(partitions)}
         self.partitions, self.padding = list(self.checksums), os.urandom(RECORD_BYTES - 8)
@@ -58,7 +64,7 @@ class Workload:
         admin = AdminClient({"bootstrap.servers": source.bootstrap, "log_level": 0})
         # Kafka limits the partitions that one request creates.
         for topic, count in self.topics.items():
-            create_topics(source, topic, partitions=count, admin=admin)
+            create_topics(source, topic, partitions=count, config=config, admin=admin)
 
     def send(self, producer: Producer) -> None:
         key, value = self.partitions[self.records % len(self.partitions)], struct.pack(">q", self.records) + self.padding
@@ -91,6 +97,11 @@ class Workload:
 
     def is_stored(self, node: Broker) -> bool:
         return self.stored(node) >= self.records
+
+    def delete_records(self, node: Broker) -> None:
+        admin = AdminClient({"bootstrap.servers": node.bootstrap, "log_level": 0})
+        for deletion in admin.delete_records([TopicPartition(topic, index, OFFSET_END) for topic, index in self.partitions]).values():
+            deletion.result(TIMEOUT_SECONDS)
 
     def verify(self, *nodes: Broker) -> None:
         """Fails if a record is missing, duplicated, changed or out of order."""
@@ -146,7 +157,7 @@ class Source(Broker):
     """Apache Kafka, with the addresses of its proxies by listener name."""
 
     def __init__(self, stack: ExitStack) -> None:
-        super().__init__("bench-mirror-source", {"socket.send.buffer.bytes": -1, "socket.receive.buffer.bytes": -1}, "kafka")
+        super().__init__("bench-mirror-source", {"socket.send.buffer.bytes": -1, "socket.receive.buffer.bytes": -1, **DELETE_PROMPTLY}, "kafka")
         stack.callback(self.end, keep=False)
         self.proxies = {}
         for name, round_trip in ROUND_TRIPS.items():
@@ -163,7 +174,7 @@ class Source(Broker):
 
 
 def start_target(stack: ExitStack, name: str) -> Broker:
-    node = Broker(f"bench-mirror-{name}", {"auto.create.topics.enable": "false"}, "ottla")
+    node = Broker(f"bench-mirror-{name}", {"auto.create.topics.enable": "false", **DELETE_PROMPTLY}, "ottla")
     stack.callback(node.end, keep=False)
     node.start()
     return node
@@ -203,12 +214,13 @@ def built_in(stack: ExitStack, name: str, address: str, workload: Workload) -> C
     return Copier(target, [target.process.pid], partial(mirror, target, "pause"), partial(mirror, target, "resume"))
 
 
-def mirror_maker(stack: ExitStack, source: Broker, workload: Workload) -> Copier:
+def mirror_maker(stack: ExitStack, source: Broker, *workloads: Workload) -> Copier:
     target = start_target(stack, "mm2")
     topics = ("", "offset-syncs.topic.", "checkpoints.topic.", "heartbeats.topic.", "config.storage.", "offset.storage.", "status.storage.")
     properties = {
         "clusters": "a,b", "a.bootstrap.servers": source.bootstrap, "b.bootstrap.servers": target.bootstrap, "a->b.enabled": "true",
-        "topics": workload.pattern, "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
+        "topics": ",".join(workload.pattern for workload in workloads),
+        "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
         "b.plugin.discovery": "service_load", **{f"{topic}replication.factor": 1 for topic in topics},
         "tasks.max": len(os.sched_getaffinity(0)), "offset.lag.max": 10_000,
         "emit.heartbeats.enabled": "false", "emit.checkpoints.enabled": "false", "sync.topic.acls.enabled": "false",
@@ -246,6 +258,43 @@ def copy_backlog(copier: Copier, workload: Workload) -> dict[str, float]:
     return {"MB/s": megabytes / (ended - started), "MB/s from the resume": megabytes / (ended - resumed), "CPU s/GB": 1000 * cpu / megabytes}
 
 
+class Round(NamedTuple):
+    seconds: float
+    # The seconds and the CPU seconds per amount of data.
+    costs: tuple[float, float]
+
+
+def is_flat(rounds: list[Round]) -> bool:
+    """Whether neither cost has a lower median in the last span than in the span before."""
+    remaining, medians = list(rounds), []
+    for _ in range(2):
+        span: list[Round] = []
+        while sum(each.seconds for each in span) < WARM_UP_SPAN_SECONDS:
+            if not remaining:
+                return False
+            span.append(remaining.pop())
+        medians.append([statistics.median(each.costs[cost] for each in span) for cost in range(2)])
+    return all(last >= before * WARM_UP_IMPROVEMENT for last, before in zip(*medians, strict=True))
+
+
+def warm_up(source: Broker, copier: Copier, workload: Workload, round_mb: int, fixed_seconds: float | None) -> Figures:
+    """Has the copier copy and delete one backlog after another, until its rate is flat or for a fixed time."""
+    workload.fill(source, len(workload.partitions))
+    until("the copier has started", partial(workload.is_stored, copier.target), TIMEOUT_SECONDS)
+    copier.pause()
+    rounds: list[Round] = []
+    limit = WARM_UP_MAX_SECONDS if fixed_seconds is None else fixed_seconds
+    while (seconds := sum(each.seconds for each in rounds)) < limit and not (fixed_seconds is None and is_flat(rounds)):
+        workload.fill(source, round_mb * MB // RECORD_BYTES)
+        result = copy_backlog(copier, workload)
+        rounds.append(Round(round_mb / result["MB/s"], (1 / result["MB/s"], result["CPU s/GB"])))
+        for node in (source, copier.target):
+            workload.delete_records(node)
+    copier.resume()
+    yield "warm-up, s", seconds
+    yield "warm-up became flat", is_flat(rounds)
+
+
 def compare(source: Broker, workload: Workload, copiers: dict[str, Copier], warm_up_mb: int, backlog_mb: int) -> Figures:
     """Has each copier in turn copy the same backlog, and relates the last one to the others."""
     workload.fill(source, warm_up_mb * MB // RECORD_BYTES)
@@ -268,7 +317,10 @@ def ratios(results: dict[str, dict[str, float]]) -> Figures:
 
 def measure_copy(stack: ExitStack, source: Source, args: argparse.Namespace) -> Figures:
     workload = Workload(source, "copy", args.partitions)
-    copiers = {"MirrorMaker 2": mirror_maker(stack, source, workload), "built-in": built_in(stack, "direct", source.bootstrap, workload)}
+    scratch = Workload(source, "warm", args.partitions, WARM_UP_TOPIC_CONFIG)
+    worker = mirror_maker(stack, source, workload, scratch)
+    yield from warm_up(source, worker, scratch, min(args.backlog_mb, WARM_UP_ROUND_MB), args.warmup)
+    copiers = {"MirrorMaker 2": worker, "built-in": built_in(stack, "direct", source.bootstrap, workload)}
     yield from compare(source, workload, copiers, args.backlog_mb, args.backlog_mb)
 
 
@@ -378,6 +430,7 @@ def main() -> None:
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--backlog-mb", type=int, default=2000, help="for copy, verify and delay")
+    parser.add_argument("--warmup", type=float, help="for copy: the seconds of MirrorMaker 2's warm-up (default: until its rate is flat)")
     parser.add_argument("--partitions", type=int, default=16, help="for all parts but scale")
     parser.add_argument("--partition-counts", type=int, nargs="+", default=[1000, 10_000], help="for scale")
     args = parser.parse_args()
