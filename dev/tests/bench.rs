@@ -17,11 +17,15 @@ fn ottla_binary() -> String {
 
 /// Runs scenarios for a moment. -> what they say
 fn run(scenarios: &[&str], port: &str) -> String {
+    run_with_warm_up(scenarios, port, "0.1")
+}
+
+fn run_with_warm_up(scenarios: &[&str], port: &str, seconds: &str) -> String {
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("bench-{port}"));
     let done = Command::new(env!("CARGO_BIN_EXE_dev-tools"))
         .arg("bench")
         .args(scenarios)
-        .args(["--quick", "--warmup", "0.1", "--seconds", "0.4", "--gigabytes", "0.01"])
+        .args(["--quick", "--warmup", seconds, "--seconds", "0.4", "--gigabytes", "0.01"])
         .args(["--port", port, "--dir"])
         .arg(&dir)
         .env("OTTLA_BIN", ottla_binary())
@@ -59,6 +63,37 @@ fn a_short_run_of_the_benchmark_passes_its_own_checks() {
         .collect();
     assert_eq!(checked.len(), scenarios.len(), "{said}");
     assert!(checked.iter().all(|count| *count > 0.0), "{said}");
+}
+
+#[test]
+fn the_large_log_is_filled_after_a_warm_up_on_other_topics() {
+    let output = run_with_warm_up(&["large-log", "--rate", "1000"], "29692", "1.1");
+    let value = |metric: &str| {
+        let row = output.lines().find_map(|line| line.get(2..)?.strip_prefix(metric)).expect(metric);
+        row.trim().replace(',', "").parse::<f64>().expect(metric)
+    };
+    assert!((0.01..0.011).contains(&value("full_gb")), "{output}");
+    assert!(value("empty_msg_s") > 0.0 && value("full_msg_s") > 0.0, "{output}");
+}
+
+#[test]
+fn the_large_log_is_not_written_to_a_disk_that_is_too_small() {
+    let done = Command::new(env!("CARGO_BIN_EXE_dev-tools"))
+        .args([
+            "bench",
+            "large-log",
+            "--quick",
+            "--gigabytes",
+            "1000000",
+            "--dir",
+            env!("CARGO_TARGET_TMPDIR"),
+        ])
+        .env("OTTLA_BIN", "/nonexistent")
+        .env_remove("BENCH_LOCK")
+        .output()
+        .expect("the command starts");
+    let output = String::from_utf8_lossy(&done.stdout);
+    assert!(!done.status.success() && output.contains("GB of disk space, but the run needs"), "{output}");
 }
 
 #[test]
