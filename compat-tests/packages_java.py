@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 import subprocess
+import tempfile
 import uuid
 import zipfile
 from collections.abc import Iterator
@@ -13,12 +14,14 @@ from xml.etree import ElementTree
 
 import pytest
 from rig import places
+from rig.broker import free_port
 from rig.process import DIES_WITH_US
 from rig.wait import until
 
 pytestmark = pytest.mark.java
 
 USER_PROJECT = Path(__file__).parent / "java-package"
+SPRING_PROJECT = Path(__file__).parent / "spring-kafka-package"
 GUIDE = places.PACKAGE / "docs/guides/test-brokers.md"
 MACHINE = os.uname().machine
 JVM_OPTIONS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
@@ -49,6 +52,14 @@ def jar(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return Path(run("sh", pack, out, "--notices", out / "notices", f"{MACHINE}={out}/binary", f"{other}={out}/other"))
 
 
+def executables_in(directory: Path) -> list[Path]:
+    executables = []
+    for link in Path("/proc").glob("[0-9]*/exe"):
+        with contextlib.suppress(OSError):
+            executables.append(link.readlink())
+    return [executable for executable in executables if executable.is_relative_to(directory)]
+
+
 class User:
     """A user's cache and temporary directories."""
 
@@ -61,11 +72,7 @@ class User:
 
     def processes(self) -> list[Path]:
         """The executables of the running processes that were extracted for this user."""
-        executables = []
-        for link in Path("/proc").glob("[0-9]*/exe"):
-            with contextlib.suppress(OSError):
-                executables.append(link.readlink())
-        return [executable for executable in executables if executable.is_relative_to(self.home)]
+        return executables_in(self.home)
 
     def leftovers(self) -> list[Path]:
         return self.processes() + list(self.tmp.iterdir())
@@ -79,21 +86,29 @@ def user(tmp_path: Path) -> Iterator[User]:
 
 
 @pytest.fixture(scope="module")
-def project(jar: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def dependency(jar: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Follows the guide, with a version of its own so that a jar that the developer has installed is not replaced."""
-    home, version = tmp_path_factory.mktemp("project"), f"0-test-{uuid.uuid4().hex}"
-    shutil.copytree(USER_PROJECT, home, dirs_exist_ok=True)
+    home, version = tmp_path_factory.mktemp("install"), f"0-test-{uuid.uuid4().hex}"
     shutil.copy(jar, home / f"ottla-{version}.jar")
-    [install], [dependency] = guide_blocks("sh", "install-file"), guide_blocks("xml", "<groupId>ottla<")
+    [install], [declaration] = guide_blocks("sh", "install-file"), guide_blocks("xml", "<groupId>ottla<")
     installed = re.search(rf"Installing \S+ to (\S+/{version})/", run("sh", "-c", install.replace("VERSION", version), cwd=home))
     assert installed
+    yield declaration.replace("VERSION", version)
+    shutil.rmtree(installed[1])
+
+
+@pytest.fixture(scope="module")
+def project(dependency: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    home = tmp_path_factory.mktemp("project")
+    shutil.copytree(USER_PROJECT, home, dirs_exist_ok=True)
     pom = home / "pom.xml"
-    pom.write_text(pom.read_text().replace("<dependencies>", "<dependencies>" + dependency.replace("VERSION", version)))
+    pom.write_text(pom.read_text().replace("<dependencies>", "<dependencies>" + dependency))
+    # An annotation takes only constants.
+    (home / "src/test/java/app/Ports.java").write_text(f"package app; interface Ports {{ int KAFKA = {free_port()}, REGISTRY = {free_port()}; }}")
     for example in guide_blocks("java", "import ottla."):
         [name] = re.findall(r"^class (\w+)", example, re.MULTILINE)
         (home / f"src/test/java/app/{name}.java").write_text(f"package app;\n{example}")
-    yield home
-    shutil.rmtree(installed[1])
+    return home
 
 
 def maven_test(project: Path, user: User, *options: str) -> list[str]:
@@ -109,12 +124,63 @@ def maven_test(project: Path, user: User, *options: str) -> list[str]:
 def test_clients_streams_spring_and_the_guide_pass_in_parallel(project: Path, user: User) -> None:
     passed = maven_test(project, user)
     assert set(passed) == {"CachedContextTest", "ClientsTest", "ClusterTest", "ExtensionTest", "OrderListenerTest", "OrdersTest"}
-    assert len(passed) == 24
+    assert len(passed) == 27
 
 
 def test_the_extension_works_with_junit_5(project: Path, user: User) -> None:
-    assert len(maven_test(project, user, "-Djunit-jupiter.version=5.14.5", "-Dtest=ExtensionTest,OrdersTest")) == 7
+    assert len(maven_test(project, user, "-Djunit-jupiter.version=5.14.5", "-Dtest=ExtensionTest,OrdersTest")) == 8
     assert "junit-jupiter-engine-5.14.5.jar" in (project / "target/surefire-reports/TEST-app.ExtensionTest.xml").read_text()
+
+
+def spring_project(home: Path, dependency: str, is_first: bool) -> Path:
+    """The dependency is the only change. Its place in the POM decides whether the jar precedes spring-kafka-test on the class path."""
+    shutil.copytree(SPRING_PROJECT, home)
+    shutil.copytree(USER_PROJECT / "src/main", home / "src/main")
+    pom, tag = home / "pom.xml", "<dependencies>" if is_first else "</dependencies>"
+    pom.write_text(pom.read_text().replace(tag, tag + dependency if is_first else dependency + tag))
+    return home
+
+
+def class_path_of(project: Path) -> str:
+    """The class path of the last `maven_test`."""
+    report = ElementTree.parse(next((project / "target/surefire-reports").glob("TEST-*.xml")))
+    return next(it.attrib["value"] for it in report.iter("property") if it.attrib["name"] == "surefire.test.class.path")
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_embedded_kafka_tests_run_on_ottla_in_either_order_of_the_class_path(dependency: str, user: User, is_first: bool) -> None:
+    project = spring_project(user.home / "project", dependency, is_first)
+    passed = maven_test(project, user, f"-Dtest.listener.port={free_port()}", f"-Dtest.broker.port={free_port()}")
+    assert sorted(passed) == ["BootTest", "ConditionTest", *["ConstructedTest"] * 3, *["ContextTest"] * 3]
+    class_path = class_path_of(project)
+    assert (class_path.index("/ottla-0-test-") < class_path.index("/spring-kafka-test-")) == is_first
+
+
+def test_the_zookeeper_broker_of_spring_kafka_3_is_ottla_too(dependency: str, user: User) -> None:
+    project = spring_project(user.home / "project", dependency, is_first=False)
+    pom = project / "pom.xml"
+    text = re.sub(r"(starter-parent</artifactId>\s*<version>)[^<]+", r"\g<1>3.5.16", pom.read_text())
+    text = re.sub(r"boot(</groupId>\s*<artifactId>)spring-boot-starter-kafka", r"kafka\1spring-kafka", text)
+    starter = "<dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-test</artifactId></dependency>"
+    pom.write_text(text.replace("<dependencies>", "<dependencies>" + starter))
+    # This test calls methods that Spring Kafka 4 has added.
+    (project / "src/test/java/app/ContextTest.java").unlink()
+    assert maven_test(project, user, "-Dtest=BootTest") == ["BootTest"]
+    assert "/spring-kafka-test-3.3." in class_path_of(project)
+
+
+def test_springs_other_ways_to_start_a_broker_never_reach_apache_kafka_by_accident(dependency: str, user: User) -> None:
+    project = spring_project(user.home / "project", dependency, is_first=False)
+    settings = ["global.embedded.enabled=true", "embedded.topics=global", "embedded.partitions=3", f"embedded.ports={free_port()}"]
+    assert maven_test(project, user, "-Dtest=GlobalBrokerCase", *(f"-Dspring.kafka.{setting}" for setting in settings)) == ["GlobalBrokerCase"]
+
+    def without_junit(*options: str, preloaded: tuple[str, ...] = ()) -> str:
+        command = [places.java(), *JVM_OPTIONS, f"-Djava.io.tmpdir={user.java_tmp}", *options, "-cp", class_path_of(project), "app.WithoutJUnit", *preloaded]
+        return subprocess.run([*DIES_WITH_US, *command], env=ENVIRONMENT | user.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True).stdout
+
+    assert "the broker is ottla" in without_junit()
+    assert "ottla cannot replace Spring's EmbeddedKafkaKraftBroker" in without_junit(preloaded=("org.springframework.kafka.test.EmbeddedKafkaKraftBroker",))
+    assert "the broker is not ottla" in without_junit("-Dottla.embedded.kafka=false")
 
 
 def test_the_content_of_the_jar(jar: Path) -> None:
@@ -200,8 +266,52 @@ def test_a_directory_that_another_user_controls_is_not_used(class_path: str, use
             os.chown(directory, 12345, -1)
         elif flaw.startswith("writable"):
             (directory if flaw == "writable" else directory.parent).chmod(0o777)
-    assert re.search("another user can modify .*another user can modify .*OTTLA_BIN", output_of(class_path, user))
+    with hold(class_path, user) as jvm:
+        assert first_line(jvm) == "ready\n"
+        [binary] = set(user.processes())
+        assert binary.parent == user.java_tmp and binary.name.endswith(" (deleted)")
+    until("the data is deleted", lambda: not user.leftovers())
     assert [*user.cache.iterdir(), *user.fallback.iterdir()] == []
+
+
+def test_without_a_writable_directory_the_error_names_each(class_path: str, user: User) -> None:
+    user.cache.parent.rmdir()
+    user.java_tmp.rmdir()
+    for file in (user.cache.parent, user.java_tmp):
+        file.touch()
+    user.variables["TMPDIR"] = str(user.home / "missing")
+    assert re.search("Cannot extract .*/cache.*/java-tmp.*/missing.*Set TMPDIR .* OTTLA_BIN", output_of(class_path, user))
+
+
+@pytest.mark.parametrize("mode, home", [(0o777, None), (0o2777, "/")], ids=["emptyDir", "fsGroup"])
+def test_a_pod_runs_the_binary_that_it_extracted_whatever_happens_to_its_directory(class_path: str, mode: int, home: str | None) -> None:
+    """The user has no passwd entry and no home, and the only writable directory belongs to root and lacks the sticky bit."""
+    if os.geteuid() != 0:
+        pytest.skip("only root can become another user")
+    uid, fs_group = 1_000_680_000, 2000
+    # pytest's directories are closed to other users.
+    with tempfile.TemporaryDirectory() as name:
+        pod = Path(name).resolve()
+        classes, jar = class_path.split(":")
+        shutil.copytree(classes, pod / "classes")
+        shutil.copy(jar, pod / "ottla.jar")
+        run("chmod", "-R", "a+rX", pod)
+        tmp = pod / "tmp"
+        tmp.mkdir()
+        os.chown(tmp, 0, fs_group)
+        tmp.chmod(mode)
+        command = [places.java(), *JVM_OPTIONS, f"-Djava.io.tmpdir={tmp}", "-cp", "classes:ottla.jar", "Hold", "2", "1"]
+        with subprocess.Popen(command, cwd=pod, env={"HOME": home} if home else {}, user=uid, group=0, extra_groups=[fs_group], text=True,
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as jvm:
+            assert first_line(jvm) == "ready\n"
+            [binary] = set(executables_in(tmp))
+            assert binary.name.endswith(" (deleted)")
+            # The nodes are then restarted, and must not run what has taken the binary's name.
+            for impostor in (binary, Path(str(binary).removesuffix(" (deleted)"))):
+                impostor.write_text("#!/bin/sh\nexit 1\n")
+                impostor.chmod(0o755)
+            assert (jvm.communicate("restart\n", timeout=300)[0], jvm.returncode) == ("restarted\n", 0)
+        assert executables_in(tmp) == [] and not list(tmp.glob("ottla-test-*"))
 
 
 def test_a_user_without_a_home_directory_uses_the_temporary_one(class_path: str, user: User) -> None:

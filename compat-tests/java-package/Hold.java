@@ -3,7 +3,10 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 import ottla.Cluster;
 
-/** Starts clusters concurrently, prints a line, and exits at the end of its input. It closes them only if it reads a byte. */
+/**
+ * Starts clusters concurrently, prints a line, and exits at the end of its input. It closes them only if it reads a line.
+ * If that is "restart", it first restarts a node and starts one more cluster.
+ */
 public class Hold {
     public static void main(String[] args) throws Exception {
         int clusters = Integer.parseInt(args[0]);
@@ -15,7 +18,14 @@ public class Hold {
             cluster.get();
         }
         System.out.println("ready");
-        if (System.in.read() >= 0) {
+        String line = IO.readln();
+        if ("restart".equals(line)) {
+            started.getFirst().get().kill(1);
+            started.getFirst().get().start(1);
+            start.call().close();
+            System.out.println("restarted");
+        }
+        if (line != null) {
             for (var cluster : started) {
                 cluster.get().close();
             }

@@ -2,13 +2,13 @@ package app;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.fail;
-import static org.junit.platform.engine.discovery.DiscoverySelectors.selectClass;
 
 import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
@@ -20,7 +20,9 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.platform.engine.DiscoverySelector;
 import org.junit.platform.engine.TestExecutionResult;
+import org.junit.platform.engine.discovery.DiscoverySelectors;
 import org.junit.platform.testkit.engine.EngineTestKit;
 import ottla.Cluster;
 import ottla.OttlaExtension;
@@ -28,8 +30,9 @@ import ottla.OttlaTest;
 
 /** Runs each static class as a suite of its own, and checks the outcome. */
 class ExtensionTest {
-    static List<Throwable> failures(Class<?> suite) {
-        return EngineTestKit.engine("junit-jupiter").enableImplicitConfigurationParameters(true).selectors(selectClass(suite))
+    static List<Throwable> failures(Class<?>... suite) {
+        return EngineTestKit.engine("junit-jupiter").enableImplicitConfigurationParameters(true)
+                .selectors(Stream.of(suite).map(DiscoverySelectors::selectClass).toArray(DiscoverySelector[]::new))
                 .execute().allEvents().failed()
                 .map(event -> event.getRequiredPayload(TestExecutionResult.class).getThrowable().orElseThrow()).toList();
     }
@@ -124,6 +127,45 @@ class ExtensionTest {
         assertClosed(Shared.SHARED, 1);
         assertClosed(Shared.OWN, 2);
         assertThat(Shared.OWN).doesNotContainAnyElementsOf(Shared.SHARED);
+    }
+
+    @OttlaTest(global = true, topics = {"orders", "payments"})
+    static class Global {
+        static final Set<Cluster> SEEN = ConcurrentHashMap.newKeySet();
+
+        @BeforeAll
+        static void before(Cluster kafka) {
+            SEEN.add(kafka);
+        }
+
+        @Test
+        void isRunning(Cluster kafka) {
+            assertThat(kafka.leader("orders")).isEqualTo(1);
+            SEEN.add(kafka);
+        }
+    }
+
+    static class GlobalByInheritance extends Global {}
+
+    static class GlobalMethods {
+        @Test
+        @OttlaTest(global = true, topics = {"payments", "orders"})
+        void sameOptions(Cluster kafka) {
+            Global.SEEN.add(kafka);
+        }
+
+        @Test
+        @OttlaTest(global = true, topics = "refunds")
+        void otherOptions(Cluster kafka) {
+            assertThat(kafka.leader("refunds")).isEqualTo(1);
+            Global.SEEN.add(kafka);
+        }
+    }
+
+    @Test
+    void theRunHasOneClusterForEachSetOfOptions() {
+        assertThat(failures(Global.class, GlobalByInheritance.class, GlobalMethods.class)).isEmpty();
+        assertClosed(Global.SEEN, 2);
     }
 
     @Retention(RetentionPolicy.RUNTIME)

@@ -2,7 +2,11 @@ package ottla;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.nio.file.LinkOption.NOFOLLOW_LINKS;
+import static java.nio.file.StandardOpenOption.CREATE_NEW;
+import static java.nio.file.StandardOpenOption.DELETE_ON_CLOSE;
+import static java.nio.file.StandardOpenOption.WRITE;
 
+import java.io.FileInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -11,6 +15,7 @@ import java.nio.channels.FileChannel;
 import java.nio.file.DirectoryStream;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
@@ -18,18 +23,29 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.Objects;
+import java.util.Set;
 import java.util.UUID;
+import java.util.stream.Stream;
 
 /**
  * Locates the ottla binary: {@code OTTLA_BIN}, or else the one in this jar.
  *
  * <p>All JVMs of a user share one extracted copy, which is named after its digest. The copy appears atomically and is
  * never replaced, so they need no lock.
+ *
+ * <p>A Kubernetes pod may have no directory that is safe from other users: the user has no home, and an emptyDir is
+ * writable by all and lacks the sticky bit. Each JVM then extracts to a file without a name, which nobody can swap.
  */
 final class Binary {
     private static final Duration UNUSED_RETENTION = Duration.ofDays(7);
     private static final int WRITABLE_BY_OTHERS = 0022;
     private static final int STICKY = 01000;
+
+    /** The binary without a name. It exists for as long as the stream is open, which is until the JVM exits. */
+    private record Unnamed(InputStream stream, Path path) {}
+
+    private static Unnamed unnamed;
 
     private Binary() {}
 
@@ -45,41 +61,108 @@ final class Binary {
                 throw new ClusterException("This jar has no ottla binary for " + platform
                         + ". Set OTTLA_BIN to the path of one, or run the tests in a Linux container");
             }
-            return cached(platform + "/ottla", "ottla-" + new String(digest.readNBytes(32), UTF_8)).toString();
+            return extracted(platform + "/ottla", "ottla-" + new String(digest.readNBytes(32), UTF_8)).toString();
         } catch (IOException e) {
             throw new ClusterException("Cannot extract the ottla binary: " + e.getMessage()
-                    + ". Set XDG_CACHE_HOME to a directory that only you can write to, and whose parents others cannot change, or set OTTLA_BIN", e);
+                    + ". Set TMPDIR to a writable directory whose files may be executed, or set OTTLA_BIN", e);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new ClusterException("Extracting the ottla binary was interrupted", e);
         }
     }
 
-    private static synchronized Path cached(String resource, String name) throws IOException {
-        int user = attribute(Path.of("/proc/self").toRealPath(), "uid");
-        String cacheHome = System.getenv().getOrDefault("XDG_CACHE_HOME", "");
-        List<Path> directories = List.of(
-                Path.of(cacheHome.startsWith("/") ? cacheHome : System.getProperty("user.home") + "/.cache", "ottla"),
-                // A container's user often has no home directory, or a read-only one.
-                Path.of(System.getProperty("java.io.tmpdir"), "ottla-cache-" + user).toAbsolutePath());
+    private static synchronized Path extracted(String resource, String name) throws IOException, InterruptedException {
+        if (unnamed != null) {
+            return unnamed.path();
+        }
+        Path process = Path.of("/proc/self").toRealPath();
+        int user = attribute(process, "uid");
+        String variable = System.getenv().getOrDefault("XDG_CACHE_HOME", "");
+        Path cacheHome = Path.of(variable.startsWith("/") ? variable : System.getProperty("user.home") + "/.cache");
+        List<Path> temporary = Stream.of(System.getProperty("java.io.tmpdir"), System.getenv("TMPDIR"))
+                .filter(Objects::nonNull).map(path -> Path.of(path).toAbsolutePath()).distinct().toList();
+
+        List<Extraction> attempts = new ArrayList<>();
+        attempts.add(() -> cached(privateDirectory(cacheHome.resolve("ottla"), user), resource, name));
+        // A container's user often has no home directory, or a read-only one.
+        attempts.add(() -> cached(privateDirectory(temporary.getFirst().resolve("ottla-cache-" + user), user), resource, name));
+        Stream.concat(temporary.stream(), Stream.of(cacheHome).filter(Path::isAbsolute))
+                .forEach(directory -> attempts.add(() -> withoutName(directory, resource, process, user)));
         List<String> failures = new ArrayList<>();
-        for (Path directory : directories) {
+        for (Extraction attempt : attempts) {
             try {
-                Path binary = privateDirectory(directory, user).resolve(name);
-                if (!Files.exists(binary)) {
-                    deleteUnused(binary.getParent());
-                    extract(resource, binary);
-                }
-                Files.setLastModifiedTime(binary, FileTime.fromMillis(System.currentTimeMillis()));
-                if (Files.isExecutable(binary)) {
-                    return binary;
-                }
-                failures.add(binary + " is not executable (is the file system mounted noexec?)");
-            } catch (InterruptedException | ClosedByInterruptException e) {
-                Thread.currentThread().interrupt();
-                throw new ClusterException("Extracting the ottla binary was interrupted", e);
+                return attempt.run();
+            } catch (ClosedByInterruptException e) {
+                throw new InterruptedException();
             } catch (IOException e) {
                 failures.add(e.toString());
             }
         }
         throw new IOException(String.join("; ", failures));
+    }
+
+    private interface Extraction {
+        Path run() throws IOException, InterruptedException;
+    }
+
+    private static Path cached(Path directory, String resource, String name) throws IOException, InterruptedException {
+        Path binary = directory.resolve(name);
+        if (!Files.exists(binary)) {
+            deleteUnused(directory);
+            extract(resource, binary);
+        }
+        Files.setLastModifiedTime(binary, FileTime.fromMillis(System.currentTimeMillis()));
+        checkExecutable(binary, directory);
+        return binary;
+    }
+
+    private static void checkExecutable(Path binary, Path directory) throws IOException {
+        if (!Files.isExecutable(binary)) {
+            throw new IOException("a file in " + directory + " is not executable (is the file system mounted noexec?)");
+        }
+    }
+
+    /**
+     * Creates a file and deletes its name. From then on, the file is written and executed only through a descriptor of
+     * this JVM, so it does not matter what another user does to the directory.
+     */
+    @SuppressWarnings("try")
+    private static Path withoutName(Path directory, String resource, Path process, int user) throws IOException, InterruptedException {
+        String name = "ottla-" + UUID.randomUUID();
+        var permissions = PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------"));
+        InputStream stream;
+        // DELETE_ON_CLOSE deletes the name at once. A file cannot be executed while it is open for writing, so it is reopened.
+        try (FileChannel created = FileChannel.open(directory.resolve(name), Set.of(CREATE_NEW, WRITE, DELETE_ON_CLOSE), permissions)) {
+            stream = new FileInputStream(descriptor(process, name, user).toFile());
+        }
+        try {
+            Path binary = descriptor(process, name, user);
+            write(resource, binary);
+            checkExecutable(binary, directory);
+            unnamed = new Unnamed(stream, binary);
+            return binary;
+        } finally {
+            if (unnamed == null) {
+                stream.close();
+            }
+        }
+    }
+
+    /** Returns the link in /proc to a file of this user that is open, and that had the given name when it was deleted. */
+    private static Path descriptor(Path process, String name, int user) throws IOException {
+        try (DirectoryStream<Path> links = Files.newDirectoryStream(process.resolve("fd"))) {
+            for (Path link : links) {
+                try {
+                    if (Files.readSymbolicLink(link).toString().endsWith("/" + name + " (deleted)")
+                            && Files.getAttribute(link, "unix:uid").equals(user) && Files.getAttribute(link, "unix:nlink").equals(0)) {
+                        return link;
+                    }
+                } catch (NoSuchFileException e) {
+                    // Another thread has closed that descriptor.
+                }
+            }
+        }
+        throw new IOException("the deleted file " + name + " is not in " + process.resolve("fd"));
     }
 
     /** Creates the directory, and rejects it if another user could put a program there or swap one of its parents. */

@@ -1,20 +1,23 @@
 package ottla;
 
+import static java.util.stream.Collectors.joining;
 import static java.util.stream.Collectors.toUnmodifiableList;
 import static java.util.stream.Collectors.toUnmodifiableMap;
 
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 
 /**
  * A Kafka cluster on free ports of 127.0.0.1, with its data in a temporary directory. Each node is a process, and the
- * node ids start at 1.
+ * node ids start at 1 by default.
  *
  * <pre>{@code
  * try (Cluster kafka = Cluster.builder().nodes(3).topic("orders").start()) {
@@ -44,6 +47,18 @@ public final class Cluster implements AutoCloseable {
         return (String) description.get("bootstrap_servers");
     }
 
+    /** Returns the value for {@code bootstrap.servers} at one of the {@linkplain Builder#listeners extra listeners}. */
+    public String bootstrapServers(String listener) {
+        return listenerAddress(description, listener);
+    }
+
+    private static String listenerAddress(Map<?, ?> fields, String listener) {
+        if (fields.get("listeners") instanceof Map<?, ?> all && all.get(listener.toUpperCase(Locale.ROOT)) instanceof String address) {
+            return address;
+        }
+        throw new ClusterException("The cluster has no extra listener named " + listener);
+    }
+
     /** Returns a new, mutable map with the settings that a Java client needs to connect, and to log in if required. */
     public Map<String, Object> clientSettings() {
         Map<String, Object> settings = new HashMap<>();
@@ -52,7 +67,7 @@ public final class Cluster implements AutoCloseable {
         return settings;
     }
 
-    /** Returns the URL of the schema registry on node 1, or null if the binary was built without the registry. */
+    /** Returns the URL of the schema registry on the first node, or null if the binary was built without the registry. */
     public String schemaRegistryUrl() {
         return (String) description.get("schema_registry_url");
     }
@@ -62,7 +77,7 @@ public final class Cluster implements AutoCloseable {
         return (String) description.get("schema_registry_urls");
     }
 
-    /** Returns the URL of the REST API on node 1. Each of {@link #nodes()} has its own, which serves every partition. */
+    /** Returns the URL of the REST API on the first node. Each of {@link #nodes()} has its own, which serves every partition. */
     public String restUrl() {
         return (String) description.get("rest_url");
     }
@@ -109,6 +124,24 @@ public final class Cluster implements AutoCloseable {
     /** Lets a paused node continue. */
     public void resume(int node) {
         control("resume", node);
+    }
+
+    /** Closes the port and the connections of every node's schema registry. The brokers keep running. */
+    public void stopRegistry() {
+        process.call(Map.of("command", "stop_registry"));
+    }
+
+    public void stopRegistry(int node) {
+        control("stop_registry", node);
+    }
+
+    /** Lets every running node serve the schema registry again, with its schemas and its URL. */
+    public void startRegistry() {
+        process.call(Map.of("command", "start_registry"));
+    }
+
+    public void startRegistry(int node) {
+        control("start_registry", node);
     }
 
     private void control(String command, int node) {
@@ -175,13 +208,54 @@ public final class Cluster implements AutoCloseable {
         private final Map<String, String> settings = new LinkedHashMap<>();
         /** The argument of {@code --topic} for each topic name. */
         private final Map<String, String> topics = new LinkedHashMap<>();
+        /** The argument of {@code --listener} for each listener name. */
+        private final Map<String, String> listeners = new LinkedHashMap<>();
         private int nodes = 1;
+        private int firstNodeId = 1;
+        private int[] ports = {};
+        private int[] registryPorts = {};
         private boolean secure;
+        private boolean allowUnknownSettings;
 
         private Builder() {}
 
         public Builder nodes(int count) {
             nodes = count;
+            return this;
+        }
+
+        /** Sets the id of the first node, such as 0. The other nodes count up from it. */
+        public Builder firstNodeId(int id) {
+            firstNodeId = id;
+            return this;
+        }
+
+        /** Fixes the Kafka port of the first node, from which the others count up, or that of each node. 0 is a free port. */
+        public Builder ports(int... ports) {
+            this.ports = ports.clone();
+            return this;
+        }
+
+        /** Fixes the ports of the schema registry, in the form of {@link #ports}. */
+        public Builder registryPorts(int... ports) {
+            registryPorts = ports.clone();
+            return this;
+        }
+
+        /**
+         * Adds listeners for Kafka clients, each as {@code NAME[,protocol=PROTOCOL][,host=HOST][,port=PORT][,advertise=HOST[:PORT]]}.
+         * {@link Cluster#bootstrapServers(String)} returns their addresses.
+         */
+        public Builder listeners(String... listeners) {
+            for (String listener : listeners) {
+                this.listeners.put(listener.split(",", 2)[0].strip().toUpperCase(Locale.ROOT), listener);
+            }
+            return this;
+        }
+
+        /** Lets the cluster start with a setting that it does not know, as Kafka does. */
+        public Builder allowUnknownSettings(boolean allow) {
+            allowUnknownSettings = allow;
             return this;
         }
 
@@ -220,14 +294,36 @@ public final class Cluster implements AutoCloseable {
 
         /** Starts the cluster, and returns when clients can produce, join groups and begin transactions. */
         public Cluster start() {
-            List<String> command = new ArrayList<>(List.of(Binary.locate(), "test-cluster", "--nodes=" + nodes));
-            settings.forEach((key, value) -> command.addAll(List.of("-o", key + "=" + value)));
-            topics.values().forEach(topic -> command.add("--topic=" + topic));
-            if (secure) {
-                command.add("--secure");
-            }
+            List<String> command = new ArrayList<>(List.of(Binary.locate(), "test-cluster"));
+            command.addAll(arguments());
             ClusterProcess process = new ClusterProcess(command);
             return new Cluster(process, process.awaitReady());
+        }
+
+        /** Returns one argument for each option. A default is left out, because an older {@code OTTLA_BIN} may lack the option. */
+        List<String> arguments() {
+            List<String> arguments = new ArrayList<>(List.of("--nodes=" + nodes));
+            settings.forEach((key, value) -> arguments.add("--override=" + key + "=" + value));
+            topics.values().forEach(topic -> arguments.add("--topic=" + topic));
+            listeners.values().forEach(listener -> arguments.add("--listener=" + listener));
+            addPorts(arguments, "--port=", ports);
+            addPorts(arguments, "--registry-port=", registryPorts);
+            if (firstNodeId != 1) {
+                arguments.add("--first-node-id=" + firstNodeId);
+            }
+            if (secure) {
+                arguments.add("--secure");
+            }
+            if (allowUnknownSettings) {
+                arguments.add("--allow-unknown-settings");
+            }
+            return arguments;
+        }
+
+        private static void addPorts(List<String> arguments, String option, int[] ports) {
+            if (ports.length > 0) {
+                arguments.add(Arrays.stream(ports).mapToObj(Integer::toString).collect(joining(",", option, "")));
+            }
         }
     }
 
@@ -246,6 +342,11 @@ public final class Cluster implements AutoCloseable {
         /** Returns the host and port for Kafka clients. */
         public String address() {
             return (String) fields.get("address");
+        }
+
+        /** Returns the host and port that one of the {@linkplain Builder#listeners extra listeners} advertises. */
+        public String address(String listener) {
+            return listenerAddress(fields, listener);
         }
 
         /** Returns null if the binary was built without the registry. */

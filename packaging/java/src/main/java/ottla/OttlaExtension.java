@@ -91,15 +91,19 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
         return contexts;
     }
 
-    /** Returns the context whose end closes the cluster. */
+    /** Returns the context whose end closes the cluster, unless the cluster is global. */
     private static Optional<ExtensionContext> owner(ExtensionContext context) {
         return annotated(context).stream()
                 .reduce((outer, inner) -> inner)
-                .filter(innermost -> annotations(innermost).stream().anyMatch(OttlaTest::shared))
+                .filter(innermost -> annotations(innermost).stream().anyMatch(options -> options.shared() || options.global()))
                 .or(() -> context.getTestMethod().map(method -> context));
     }
 
     private static Slot slot(ExtensionContext owner) {
+        if (annotations(owner).stream().anyMatch(OttlaTest::global)) {
+            Set<String> options = Set.copyOf(builder(owner).arguments());
+            return owner.getRoot().getStore(NAMESPACE).getOrComputeIfAbsent(options, _ -> new Slot(), Slot.class);
+        }
         // A store also returns the values of its parents, so each owner needs its own key.
         return owner.getStore(NAMESPACE).getOrComputeIfAbsent(owner.getUniqueId(), id -> new Slot(), Slot.class);
     }
@@ -109,7 +113,16 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
         List<OttlaTest> all = new ArrayList<>();
         annotated(context).forEach(declaring -> all.addAll(annotations(declaring)));
         for (OttlaTest options : all) {
-            builder.topics(options.topics());
+            builder.topics(options.topics()).listeners(options.listeners());
+            if (options.firstNodeId() != -1) {
+                builder.firstNodeId(options.firstNodeId());
+            }
+            if (options.ports().length > 0) {
+                builder.ports(options.ports());
+            }
+            if (options.registryPorts().length > 0) {
+                builder.registryPorts(options.registryPorts());
+            }
             if (options.nodes() != 0) {
                 builder.nodes(options.nodes());
             }

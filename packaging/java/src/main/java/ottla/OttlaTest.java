@@ -24,6 +24,18 @@ public @interface OttlaTest {
     /** The number of nodes. The default is that of the enclosing annotation, or else 1. */
     int nodes() default 0;
 
+    /** The id of the first node. The default is that of the enclosing annotation, or else 1. */
+    int firstNodeId() default -1;
+
+    /** The Kafka port of the first node, from which the others count up, or that of each node. The default is free ports. */
+    int[] ports() default {};
+
+    /** The ports of the schema registry, in the form of {@link #ports}. */
+    int[] registryPorts() default {};
+
+    /** Extra listeners, in the form of {@link Cluster.Builder#listeners}. */
+    String[] listeners() default {};
+
     /** Broker settings, each as {@code KEY=VALUE}. */
     String[] settings() default {};
 
@@ -38,4 +50,10 @@ public @interface OttlaTest {
      * {@code @BeforeAll} and {@code @AfterAll} methods can then receive it too.
      */
     boolean shared() default false;
+
+    /**
+     * Like {@link #shared}, but the cluster lasts until the end of the test run, and serves every class and method whose
+     * annotation is global and has the same options. Put it on a base class or on an annotation of your own.
+     */
+    boolean global() default false;
 }
