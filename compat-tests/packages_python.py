@@ -15,6 +15,7 @@ from xml.etree import ElementTree
 
 import pytest
 from rig import places
+from rig.broker import free_port
 from rig.process import DIES_WITH_US
 from rig.wait import until
 
@@ -61,7 +62,7 @@ class Project:
         self.binary, self.home, self.tmp = venv / "bin/ottla", home, home / "tmp"
         shutil.copytree(USER_TESTS, home)
         self.tmp.mkdir()
-        self.variables = {"TMPDIR": str(self.tmp), "SOCKETS_FILE": str(home / "sockets")}
+        self.variables = {"TMPDIR": str(self.tmp), "SOCKETS_FILE": str(home / "sockets"), "FREE_PORTS_FROM": str(free_port(4))}
         self.command = [str(venv / "bin/pytest"), "--strict-markers", "--basetemp=pytest-tmp", "-W", "error::pytest.PytestWarning"]
 
     def pytest(self, *arguments: str, status: int = 0) -> str:
@@ -93,7 +94,11 @@ def test_three_clients_pass_in_parallel(project: Project) -> None:
 
 
 def test_the_api(project: Project) -> None:
-    assert " 18 passed" in project.pytest("-W", "error::ResourceWarning", "test_api.py")
+    assert " 20 passed" in project.pytest("-W", "error::ResourceWarning", "test_api.py")
+
+
+def test_the_fixtures_of_a_wider_scope(project: Project) -> None:
+    assert " 5 passed" in project.pytest("test_scopes.py", "test_scopes_next.py")
 
 
 def test_the_examples_of_the_guide_pass(project: Project) -> None:
@@ -110,13 +115,14 @@ def test_the_examples_of_the_guide_pass(project: Project) -> None:
 @pytest.mark.parametrize("workers", ["0", "2"])
 def test_a_failure_shows_the_logs(project: Project, workers: str) -> None:
     output = project.pytest("-n", workers, "--junitxml=report.xml", "test_failing.py", status=1)
-    assert len(ElementTree.parse(project.home / "report.xml").findall(".//testcase/*[@message]")) == 7, output
+    assert len(ElementTree.parse(project.home / "report.xml").findall(".//testcase/*[@message]")) == 8, output
     parts = re.split(r"^_+ (?:ERROR at setup of )?test_(\w+) _+$", output, flags=re.MULTILINE)
     reports = dict(zip(parts[1::2], parts[2::2], strict=True))
     for name in ("call", "setup", "module", "block", "timeout"):
         assert f"INFO Created topic {name} " in reports[name]
     assert "Timeout" in reports["timeout"]
     assert "Unexpected argument 'topic'" in reports["marker"]
+    assert "override the fixture session_kafka_options" in reports["scope"]
     assert re.search("ClusterError: .*num.partitions", reports["start"], re.DOTALL)
 
 

@@ -18,6 +18,11 @@ def pytest_runtest_call(item):
         file.write("".join(listening[int(address.rsplit(":", 1)[1])] + "\n" for address in addresses))
 
 
+@pytest.fixture(scope="session")
+def session_kafka_options():
+    return {"topics": ["of-session"]}
+
+
 def is_stopped(thread):
     try:
         return (thread / "stat").read_text().rpartition(") ")[2].startswith("T")

@@ -2,6 +2,7 @@
 import contextlib
 import os
 import signal
+import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -51,6 +52,28 @@ def test_leadership_moves_and_the_node_returns(kafka_cluster, fault, recovery):
     assert kafka_cluster.leader("orders", 2) in kafka_cluster.nodes.keys() - {node}
     getattr(kafka_cluster, recovery)(node)
     assert config(kafka_cluster, "broker", str(node))["node.id"] == str(node)
+
+
+FIXED_PORT = int(os.environ["FREE_PORTS_FROM"])
+
+
+@pytest.mark.kafka(port=FIXED_PORT, registry_port=[FIXED_PORT + 3, 0, 0], first_node_id=0, listeners="other")
+def test_fixed_addresses_and_an_extra_listener(kafka_cluster):
+    assert {id: node.address for id, node in kafka_cluster.nodes.items()} == {id: f"127.0.0.1:{FIXED_PORT + id}" for id in range(3)}
+    assert kafka_cluster.schema_registry_url == f"http://127.0.0.1:{FIXED_PORT + 3}"
+    brokers = AdminClient({"bootstrap.servers": kafka_cluster.listeners["OTHER"]}).list_topics(timeout=60).brokers
+    assert {id: f"{it.host}:{it.port}" for id, it in brokers.items()} == {id: node.listeners["OTHER"] for id, node in kafka_cluster.nodes.items()}
+
+
+@pytest.mark.kafka(settings={"of.a.plugin": 1}, allow_unknown_settings=True)
+def test_the_registry_stops_alone(kafka_broker):
+    registry = ("127.0.0.1", int(kafka_broker.schema_registry_url.rsplit(":", 1)[1]))
+    kafka_broker.stop_registry()
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(registry)
+    assert kafka_broker.leader("orders") == 1
+    kafka_broker.start_registry(1)
+    socket.create_connection(registry).close()
 
 
 def test_an_error_does_not_end_the_cluster(kafka_broker):

@@ -48,3 +48,8 @@ def test_marker(kafka_broker):
 @pytest.mark.kafka(settings={"num.partitions": "many"})
 def test_start(kafka_broker):
     pytest.fail("not reached")
+
+
+@pytest.mark.kafka(topics=["ignored"])
+def test_scope(session_kafka_broker):
+    pass

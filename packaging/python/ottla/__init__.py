@@ -1,4 +1,4 @@
-"""Runs ottla, a Kafka server, for tests: `Cluster` here, and the fixtures `kafka_broker` and `kafka_cluster` under pytest."""
+"""Runs ottla, a Kafka server, for tests: `Cluster` here, and fixtures such as `kafka_broker` and `kafka_cluster` under pytest."""
 from ._binary import find_binary
 from ._cluster import Cluster, Node, Security
 from ._process import ClusterError

@@ -5,7 +5,7 @@ import dataclasses
 import os
 import shutil
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any
 
@@ -25,6 +25,8 @@ class Node:
     http_url: str
     log_file: str
     rest_url: str | None = None
+    listeners: dict[str, str] = dataclasses.field(default_factory=dict, hash=False)
+    """The advertised `host:port` of each extra listener, by name."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,14 +48,21 @@ class Cluster:
     this process ends the brokers and deletes their data. Any thread may call the methods; they run one at a time, and raise `ClusterError`.
 
     Args:
-        nodes: The number of brokers. Their IDs start at 1.
+        nodes: The number of brokers.
         settings: `server.properties` settings for every node.
         topics: The topics to create: their names, or the number of partitions of each.
         secure: Requires TLS and SASL. `security` then has the credentials.
+        first_node_id: The ID of the first node, such as 0. The other nodes count up from it.
+        port: The Kafka port of the first node, from which the others count up, or that of each node. 0 is a free port.
+        registry_port: The port of the schema registry, in the form of `port`.
+        listeners: Extra listeners for Kafka clients, each as `NAME[,protocol=PROTOCOL][,host=HOST][,port=PORT][,advertise=HOST[:PORT]]`.
+        allow_unknown_settings: Starts with a setting that ottla does not know, as Kafka does.
     """
 
     bootstrap_servers: str
     """The `host:port` of every node, separated by commas."""
+    listeners: dict[str, str]
+    """The bootstrap servers of each extra listener, by its name in capitals."""
     cluster_id: str
     data_dir: str
     nodes: dict[int, Node]
@@ -67,16 +76,27 @@ class Cluster:
         settings: Mapping[str, object] | None = None,
         topics: Iterable[str] | Mapping[str, int | None] = (),
         secure: bool = False,
+        first_node_id: int = 1,
+        port: int | Sequence[int] = 0,
+        registry_port: int | Sequence[int] = 0,
+        listeners: Iterable[str] = (),
+        allow_unknown_settings: bool = False,
     ) -> None:
         argv = [find_binary(), "test-cluster", f"--nodes={nodes}", *(["--secure"] if secure else [])]
         argv += [f"-o{key}={value}" for key, value in _as_properties(settings).items()]
         argv += [f"--topic={name}" if count is None else f"--topic={name}:{count}" for name, count in partition_counts(topics).items()]
+        argv += [f"--listener={listener}" for listener in listeners_by_name(listeners).values()]
+        # A default is left out, because an older OTTLA_BIN may lack the option.
+        argv += [f"--{option}={value}" for option, value in _as_properties({"port": port or None, "registry-port": registry_port or None}).items()]
+        argv += [f"--first-node-id={first_node_id}"] if first_node_id != 1 else []
+        argv += ["--allow-unknown-settings"] if allow_unknown_settings else []
         self._process = Process(argv)
         try:
             _open[self] = False
             ready = self._process.first_line()
             self.bootstrap_servers, self.cluster_id, self.data_dir = ready["bootstrap_servers"], ready["cluster_id"], ready["data_dir"]
             self.nodes = {node["id"]: _from_json(Node, node) for node in ready["nodes"]}
+            self.listeners = ready.get("listeners", {})
             self.security = _from_json(Security, ready["security"]) if ready["security"] else None
             self._schema_registry_url: str | None = ready["schema_registry_url"]
             self._rest_url: str | None = ready.get("rest_url")
@@ -88,7 +108,7 @@ class Cluster:
 
     @property
     def schema_registry_url(self) -> str:
-        """The schema registry of node 1."""
+        """The schema registry of the first node."""
         if self._schema_registry_url is None:
             raise ClusterError("This ottla binary was built without the schema registry")
         return self._schema_registry_url
@@ -100,7 +120,7 @@ class Cluster:
 
     @property
     def rest_url(self) -> str:
-        """The REST API of node 1. Each of `nodes` has its own, which serves every partition."""
+        """The REST API of the first node. Each of `nodes` has its own, which serves every partition."""
         if self._rest_url is None:
             raise ClusterError("This ottla binary is older than the REST API")
         return self._rest_url
@@ -124,6 +144,14 @@ class Cluster:
     def resume(self, node: int) -> None:
         """Continues a paused node."""
         self._request("resume", node=node)
+
+    def stop_registry(self, node: int | None = None) -> None:
+        """Closes the port and the connections of the schema registry on one node, or on all. The brokers keep running."""
+        self._request("stop_registry", node=node)
+
+    def start_registry(self, node: int | None = None) -> None:
+        """Serves the schema registry again on one node, or on all, with its schemas and its URL."""
+        self._request("start_registry", node=node)
 
     def leader(self, topic: str, partition: int = 0) -> int:
         """Waits until the partition has a leader that is running and not paused, and returns its ID."""
@@ -175,9 +203,13 @@ def partition_counts(topics: Iterable[str] | Mapping[str, int | None]) -> dict[s
     return dict.fromkeys([topics] if isinstance(topics, str) else topics)
 
 
+def listeners_by_name(listeners: Iterable[str]) -> dict[str, str]:
+    return {listener.split(",")[0].strip().upper(): listener for listener in ([listeners] if isinstance(listeners, str) else listeners)}
+
+
 def _as_properties(settings: Mapping[str, object] | None) -> dict[str, str]:
     def text(value: object) -> str:
-        if isinstance(value, (list, tuple)):
+        if isinstance(value, (list, tuple, range)):
             return ",".join(map(text, value))
         return str(value).lower() if isinstance(value, bool) else str(value)
 
