@@ -15,14 +15,16 @@ import pytest
 from mixed_releases import COMMITS, build_release
 from rig import places, seeds
 from rig.network import Network
-from rig.rehearsal import departure, failures, growth
+from rig.rehearsal import adoption, departure, failures, growth, sites
 from rig.rehearsal.team import Team
 
 LOG = logging.getLogger(__name__)
 STAGES = [
-    growth.one_node, growth.upgrade, growth.grow_to_three, growth.secure, growth.add_tiering_and_backup, growth.grow_to_five, growth.rotate,
+    growth.one_node, growth.upgrade, growth.grow_to_three, growth.secure,
+    adoption.add_teams, adoption.add_a_queue, adoption.add_http,
+    growth.add_tiering_and_backup, growth.grow_to_five, growth.rotate,
     failures.fill_a_disk, failures.replace_a_disk, failures.lose_a_zone, failures.delete_topics,
-    departure.shrink, departure.move,
+    departure.shrink, sites.add_a_site, sites.lose_a_site, departure.move,
 ]
 
 
@@ -37,9 +39,9 @@ def test_a_year_of_operation(tmp_path: Path, rng: random.Random, ends: Callable[
         logging.getLogger(library).setLevel(logging.WARNING)
     omitted = set(os.environ.get("OTTLA_REHEARSAL_OMIT", "").replace(",", " ").split())
     assert omitted <= {it.__name__ for it in STAGES}
-    released = Path(places.OTHER_RELEASE or build_release(COMMITS["0.4.0"]))
+    released = Path(places.OTHER_RELEASE or build_release(COMMITS["0.5.0"]))
     print(f"OTTLA_TEST_SEED={seeds.RUN_SEED}")
-    network = Network(nodes=8)
+    network = Network(nodes=11)
     team = Team(tmp_path, network, released, rng, ends)
     try:
         with network.clients():

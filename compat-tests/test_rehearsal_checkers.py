@@ -1,7 +1,9 @@
 """Each checker of the rehearsal accepts a correct history and finds a planted fault."""
 import pytest
 
-from rig.rehearsal.checkers import Ack, LossWindow, Version, check_counts, check_log, check_schemas, word
+from rig.rehearsal.checkers import (
+    Ack, Attempt, Delivery, LossWindow, Version, check_access, check_counts, check_http_failures, check_jobs, check_log, check_retries, check_schemas, word,
+)
 from rig.rehearsal.manual import Section
 from rig.soak_workloads import Record
 
@@ -58,3 +60,52 @@ def test_a_command_or_placeholder_that_the_manual_lacks_is_an_error():
         guide.line("topics undelete")
     with pytest.raises(AssertionError, match="lacks"):
         guide.line("topics restore", {"payments": "t"})
+
+
+@pytest.mark.parametrize(("error_codes", "expected"), [
+    ([429, 503, 50003], None), ([503, 40301], "permanently"), ([40101], "permanently"), ([50002], "permanently"),
+])
+def test_http_failures(error_codes, expected):
+    assert_finds(check_http_failures(error_codes), expected)
+
+
+@pytest.mark.parametrize(("attempt", "expected"), [
+    (Attempt("member", "Read", 0, ""), None),
+    (Attempt("member", "Read", 1, "TOPIC_AUTHORIZATION_FAILED"), "granted requests failed"),
+    (Attempt("member", "Write", 0, ""), "without a grant"),
+    (Attempt("former", "Read", 1, "TOPIC_AUTHORIZATION_FAILED"), None),
+    (Attempt("former", "Read", 0, ""), "without a grant"),
+    (Attempt("former", "Read", 1, "SASL_AUTHENTICATION_FAILED"), "without a denial"),
+])
+def test_access(attempt, expected):
+    assert_finds(check_access({("member", "Read")}, [attempt]), expected)
+
+
+@pytest.mark.parametrize(("outcomes", "letters", "start_offsets", "expected"), [
+    (["accept"], [], {0: 1}, None),
+    (["accept", "accept"], [], {0: 1}, None),
+    (["release", "reject"], [word(7), word(7)], {0: 1}, None),
+    ([], [], {0: 1}, "skipped"),
+    (["release"], [], {0: 1}, "skipped"),
+    (["reject"], [], {0: 1}, "skipped"),
+    (["reject"], ["other"], {0: 1}, "differ"),
+    (["accept"], [], {0: 0}, "unsettled"),
+    (["accept"], [], {}, "unsettled"),
+])
+def test_jobs(outcomes, letters, start_offsets, expected):
+    deliveries = [Delivery(7, n + 1, it, n, n) for n, it in enumerate(outcomes)]
+    dead = [Record(0, n, "7", it) for n, it in enumerate(letters)]
+    assert_finds(check_jobs([Record(0, 0, "7", word(7))], deliveries, dead, start_offsets), expected)
+
+
+@pytest.mark.parametrize(("attempts", "is_confirmed", "expected"), [
+    ([(1, 10), (2, 11), (3, 13)], True, None),
+    ([(1, 10), (2, 10.5)], True, "back off"),
+    ([(1, 10), (2, 11), (3, 12)], True, "back off"),
+    ([(1, 10), (2, 10.5)], False, None),
+    ([(2, 10), (1, 10.5)], True, None),
+    ([(3, 10), (4, 20)], True, "limit"),
+])
+def test_retries(attempts, is_confirmed, expected):
+    deliveries = [Delivery(7, attempt, "release", time, time if is_confirmed else None) for attempt, time in attempts]
+    assert_finds(check_retries(deliveries, limit=3, first_wait=1), expected)

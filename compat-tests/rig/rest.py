@@ -125,15 +125,16 @@ class Stream:
 class Rest:
     """The API of a node or at a URL. Every request has its own connection. Keyword arguments are query parameters."""
 
-    def __init__(self, server: Broker | str, headers: Headers | None = None, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(self, server: Broker | str, headers: Headers | None = None, tls: ssl.SSLContext | None = None, *,
+                 host: str = "127.0.0.1", timeout: float = 90) -> None:
         self.url = server if isinstance(server, str) else rest_url(server)
-        self.address = ("127.0.0.1", int(self.url.rpartition(":")[2]))
-        self.headers, self.tls = headers or {}, tls
+        self.address = (host, int(self.url.rpartition(":")[2]))
+        self.headers, self.tls, self.timeout = headers or {}, tls, timeout
 
     def connect(self) -> http.client.HTTPConnection:
         if self.tls:
-            return http.client.HTTPSConnection(*self.address, timeout=90, context=self.tls)
-        return http.client.HTTPConnection(*self.address, timeout=90)
+            return http.client.HTTPSConnection(*self.address, timeout=self.timeout, context=self.tls)
+        return http.client.HTTPConnection(*self.address, timeout=self.timeout)
 
     def request(self, method: str, path: str, body: object = None, headers: Headers | None = None, **parameters: object) -> Response:
         encoded = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()

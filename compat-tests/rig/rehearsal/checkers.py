@@ -1,7 +1,8 @@
 """Compares what the clients were told with what the cluster has. Each function returns the violations."""
 import collections
 import itertools
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from ..soak_workloads import Record, report
@@ -74,4 +75,65 @@ def check_schemas(registered: Sequence[Version], served: Sequence[Version]) -> l
         "schemas are lost or have another id": [it for it in registered if it not in found],
         "schemas are duplicated": [key for key, count in collections.Counter(it[:2] for it in served).items() if count > 1],
         "ids have several schemas": [key for key, count in collections.Counter(it.id for it in found).items() if count > 1],
+    })
+
+
+def check_http_failures(error_codes: Sequence[int]) -> list[str]:
+    """A valid request fails only with an error after which docs/guides/http.md says to retry. An error code begins with the status."""
+    return report({"requests failed permanently": [it for it in error_codes if it != 50003 and str(it)[:3] not in ("429", "503")]})
+
+
+class Attempt(NamedTuple):
+    """A user's request for a topic, and the result of the command that sent it."""
+
+    user: str
+    operation: str
+    status: int
+    output: str
+
+
+def check_access(granted: Collection[tuple[str, str]], attempts: Sequence[Attempt]) -> list[str]:
+    """The granted pairs of a user and an operation succeed. The authorizer denies all others: a failed login or a timeout is no denial."""
+    others = [it for it in attempts if it[:2] not in granted]
+    return report({
+        "granted requests failed": [it for it in attempts if it[:2] in granted and it.status != 0],
+        "requests succeeded without a grant": [it for it in others if it.status == 0],
+        # A producer that may write to no topic is denied its producer id, with CLUSTER_AUTHORIZATION_FAILED.
+        "requests failed without a denial": [it for it in others if it.status != 0 and not re.search("(TOPIC|CLUSTER)_AUTHORIZATION_FAILED", it.output)],
+    })
+
+
+class Delivery(NamedTuple):
+    """One attempt at a job. The times are in seconds."""
+
+    job: int
+    attempt: int
+    outcome: str
+    received: float
+    # The time just before the worker sent the outcome, if the leader has confirmed it.
+    acknowledged: float | None
+
+
+def check_jobs(jobs: Sequence[Record], deliveries: Sequence[Delivery], letters: Sequence[Record], start_offsets: Mapping[int, int]) -> list[str]:
+    """Each job was accepted or has a dead letter, and the group is past it. A job may run twice, and its letter may be written twice."""
+    finished = {it.job for it in deliveries if it.outcome == "accept"} | {int(it.key) for it in letters}
+    passed = {it for it in jobs if it.offset < start_offsets.get(it.partition, 0)}
+    return report({
+        "jobs are unsettled": [it for it in jobs if it not in passed],
+        "jobs were skipped": [it for it in jobs if it in passed and int(it.key) not in finished],
+        "dead letters differ from their jobs": [it for it in letters if it.value != word(int(it.key))],
+    })
+
+
+def check_retries(deliveries: Sequence[Delivery], limit: int, first_wait: float) -> list[str]:
+    """No job has more than `limit` attempts, and a released job waits `first_wait` seconds, and twice as long after each further attempt."""
+    by_job = collections.defaultdict(list)
+    for delivery in deliveries:
+        by_job[delivery.job].append(delivery)
+    # A mirror does not copy delivery counts, so the attempts begin again after a move.
+    retries = [(a, b) for attempts in by_job.values() for a, b in itertools.pairwise(attempts) if b.attempt > a.attempt]
+    return report({
+        "deliveries exceed the limit": [it for it in deliveries if it.attempt > limit],
+        # The broker counts whole milliseconds.
+        "jobs did not back off": [b for a, b in retries if a.acknowledged and b.received - a.acknowledged < first_wait * 2 ** (a.attempt - 1) - 0.002],
     })

@@ -1,4 +1,7 @@
 """The stages in which something goes wrong. Health must name the failure, and the clients must keep working."""
+import contextlib
+from collections.abc import Iterator
+
 from ..faults import lose_power
 from ..wait import until
 from .growth import create_topic, partitions
@@ -54,25 +57,30 @@ def replace_a_disk(team: Team) -> None:
     assert sorted(it["id"] for it in operator.query("cluster describe")["controllers"]) == [1, 2, 3]
 
 
-def lose_a_zone(team: Team) -> None:
-    """The zone's machines lose their power, so they neither respond nor refuse a connection."""
-    zone = team.rng.choice(sorted({node.properties["broker.rack"] for node in team.operator.nodes}))
-    lost = [node for node in team.operator.nodes if node.properties["broker.rack"] == zone]
-    with team.health.failure(NODES_DOWN):
+@contextlib.contextmanager
+def without_rack(team: Team, rack: str, codes: set[str]) -> Iterator[None]:
+    """The rack's machines have no power during the block, so they neither respond nor refuse a connection."""
+    lost = [node for node in team.operator.brokers if node.properties["broker.rack"] == rack]
+    with team.health.failure(NODES_DOWN | codes):
         with team.crashing(lost):
             for node in lost:
                 team.network.cut(node.machine, clients=True)
             lose_power(lost)
         team.health.until_named("BROKERS_DOWN", *(f"broker {node.number}" for node in lost))
-        team.check()
+        yield
         team.network.heal()
         team.start(*team.shuffled(lost))
 
 
+def lose_a_zone(team: Team) -> None:
+    with without_rack(team, team.rng.choice(sorted({node.properties["broker.rack"] for node in team.operator.brokers})), set()):
+        team.check()
+
+
 def delete_topics(team: Team) -> None:
-    """One tiered topic comes back within its grace period, while its producer runs. The other comes back from the backup."""
+    """One tiered topic comes back within its grace period, while its producer runs. The other, and a group's, come back from the backup."""
     operator = team.operator
-    undone, restored = team.rng.sample([team.apps.clicks, team.apps.orders], 2)
+    undone, tiered = team.rng.sample([team.apps.clicks, team.apps.orders], 2)
     guide, name = Section("guides/topic-deletion", "Restore a topic"), {"orders": undone.topic}
     operator.run(guide.line("deletion.grace.ms", name))
     errors = len(undone.errors)
@@ -85,12 +93,15 @@ def delete_topics(team: Team) -> None:
         undone.until_progress()
     del undone.errors[errors:]
 
-    # The backup lacks what is written after its last point, so this producer has stopped before the mistake.
-    restored.stop()
+    # The backup lacks what is written after its last point, so these producers have stopped before the mistake.
+    restored = [tiered, team.member] if team.member else [tiered]
+    for producer in restored:
+        producer.stop()
     team.until_backed_up(points=2)
     last_point = max(it["point"] for it in team.points())
-    operator.run(guide.line("topics delete", {"orders": restored.topic}))
-    values = {"orders": restored.topic, "2026-03-01T14:30:00Z": last_point}
-    with team.health.expecting({"RESTORE_UNFINISHED"}):
-        operator.confirm(Section("guides/production", "A deleted topic").line("backup restore", values))
-    restored.start(team.connection())
+    for producer in restored:
+        operator.run(guide.line("topics delete", {"orders": producer.topic}))
+        values = {"orders": producer.topic, "2026-03-01T14:30:00Z": last_point}
+        with team.health.expecting({"RESTORE_UNFINISHED"}):
+            operator.confirm(Section("guides/production", "A deleted topic").line("backup restore", values))
+        producer.start(team.connection())

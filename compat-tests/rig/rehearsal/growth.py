@@ -160,7 +160,7 @@ def add_tiering_and_backup(team: Team) -> None:
 def grow_to_five(team: Team) -> None:
     guide, balancing, operator = cluster_guide("Adding and removing brokers"), cluster_guide("Continuous balancing"), team.operator
     zones = dict(zip(range(1, 6), ZONES + team.rng.sample(ZONES, 2), strict=True))
-    team.added_settings["super.users"] = f"{team.added_settings['super.users']};User:CN=node-4;User:CN=node-5"
+    team.add_super_users(4, 5)
     team.added_settings |= Section("guides/production", "Settings that matter").settings("auto.create.topics.enable=")
 
     def configure(node: Node) -> None:
@@ -172,7 +172,7 @@ def grow_to_five(team: Team) -> None:
         install_certificate(operator, node)
         node.configure(guide.settings("process.roles"))
         configure(node)
-        node.configure({"listeners": ",".join(it for it in node.properties["listeners"].split(",") if not it.startswith("CONTROLLER"))})
+        node.keep_listeners(controller=False)
         with team.health.expecting(STARTING):
             operator.launch(node, guide.line("ottla start", team.cluster_id()))
             node.until_ready()
@@ -185,7 +185,7 @@ def grow_to_five(team: Team) -> None:
 
 
 def rotate(team: Team) -> None:
-    """Replaces the CA, every certificate and every password."""
+    """Replaces the CA, every certificate, and the passwords of the shop, the backup and the administrator."""
     tls, sasl, operator = Section("reference/tls", "Replacing certificates"), Section("reference/sasl", "Replacing a password"), team.operator
     home, reloaded = operator.home, tls.line("Reloaded")
 
@@ -193,8 +193,8 @@ def rotate(team: Team) -> None:
         for node in team.shuffled():
             reloads = node.since_start().count(reloaded)
             install_store(operator, node, file.format(node.number), store.format(node.number))
-            # The HTTP listener and the registry have stores too.
-            listeners = len(node.properties["listeners"].split(",")) + 2
+            # The HTTP listener, the registry and the REST API have stores too.
+            listeners = len(node.properties["listeners"].split(",")) + sum(key.endswith(".listener") for key in node.properties)
             until(f"{node.name} reloads its stores", lambda node=node, count=reloads + listeners: node.since_start().count(reloaded) >= count)
 
     # The clients' trust store is ca.pem, so the new CA is created in another directory.
@@ -223,5 +223,6 @@ def rotate(team: Team) -> None:
         issue_certificate(authority, node)
     replace_everywhere("new-ca/node-{}.pem", "node-{}.pem")
     replace_everywhere("new-ca/ca.pem", "ca.pem")
-    operator.run(tls.line("mv ", {"FILE": "new-ca/ca.pem", "STORE": "ca.pem"}))
+    for file in ("ca.pem", "ca.key"):
+        operator.run(tls.line("mv ", {"FILE": f"new-ca/{file}", "STORE": file}))
     assert "shop" not in operator.run("ottla users list").split()

@@ -46,6 +46,10 @@ class Node(Broker):
     def is_controller(self) -> bool:
         return "controller" in self.properties["process.roles"]
 
+    @property
+    def is_broker(self) -> bool:
+        return self.properties.get("process.roles") != "controller"
+
     def configure(self, settings: Mapping[str, object]) -> None:
         """Adds settings to the file, with this node's id, addresses and paths. None removes a setting."""
         for key, value in settings.items():
@@ -55,6 +59,10 @@ class Node(Broker):
                 value = value.replace("/etc/ottla", str(self.dir)).replace("/var/lib/ottla", str(self.data))
             self.properties[key] = self.number if key == "node.id" else value
         self.write_config()
+
+    def keep_listeners(self, *, controller: bool) -> None:
+        """Keeps only the controller's listeners, or only the broker's."""
+        self.configure({"listeners": ",".join(it for it in self.properties["listeners"].split(",") if it.startswith("CONTROLLER") == controller)})
 
     def until_ready(self) -> None:
         def is_ready() -> bool:
@@ -87,8 +95,12 @@ class Operator:
         (self.home / "bin/new").replace(self.home / "bin/ottla")
 
     @property
+    def brokers(self) -> list[Node]:
+        return [node for node in self.nodes if node.is_broker]
+
+    @property
     def bootstrap(self) -> str:
-        return ",".join(f"{node.host}:{self.port}" for node in self.nodes)
+        return ",".join(f"{node.host}:{self.port}" for node in self.brokers)
 
     def profile(self, user: str) -> Path:
         path = self.home / f".config/ottla/{user}.properties"
@@ -114,7 +126,7 @@ class Operator:
 
     def confirm(self, code: str) -> str:
         """Runs commands, and confirms those that ask, which would otherwise need a terminal."""
-        asks = r"^ottla (topics (alter|delete|delete-records)|cluster (balance|decommission|features)|backup restore|users delete)( .*)?$"
+        asks = r"^ottla (topics (alter|delete|delete-records)|cluster (balance|decommission|features|controllers remove)|backup restore|users delete)( .*)?$"
         return self.run(re.sub(asks, r"\g<0> --yes", code, flags=re.MULTILINE))
 
     def repeat(self, code: str, on: Node | None = None) -> None:

@@ -11,11 +11,12 @@ from typing import Any
 from ..cli import Background
 from ..network import Network
 from ..wait import until
+from .access import MemberProducer, check_groups
 from .checkers import LossWindow
 from .health import NO_RESPONSE, HealthWatch
 from .machines import Node, Operator
 from .manual import Section, parse_properties
-from .workloads import Applications, Connection
+from .workloads import Applications, Connection, NumberProducer
 
 # A check that overlaps the moment at which a node stops or starts can report these too.
 IN_TRANSITION = {"BROKERS_UNREACHABLE", "INCOMPLETE"}
@@ -33,6 +34,8 @@ class Team:
         # What the stages have added to the file of every node, in order.
         self.added_settings: dict[str, object] = {}
         self.backup: Background | None = None
+        # The producer whose rights come from a group of users, once there are such groups.
+        self.member: MemberProducer | None = None
 
     def end(self) -> None:
         self.health.stop()
@@ -59,17 +62,17 @@ class Team:
         for node in nodes:
             node.until_ready()
 
-    def rolling_restart(self, change: Callable[[Node], None]) -> None:
+    def rolling_restart(self, change: Callable[[Node], None], nodes: list[Node] | None = None) -> None:
         guide, operator = cluster_guide("Rolling restart"), self.operator
         warnings = guide.codes() & {"SETTINGS_DIFFER"}
         # The only node takes everything down with it.
         outage = {NO_RESPONSE, "OFFLINE_PARTITIONS", "TRIAL_FAILED"} if len(operator.nodes) == 1 else set()
         with self.health.expecting(warnings):
-            for node in self.shuffled():
+            for node in self.shuffled(nodes):
                 operator.repeat(guide.line("safe-to-stop"), node)
                 with self.health.expecting(guide.codes() | IN_TRANSITION | outage):
                     assert node.stop(60)[0] == 0, node.tail()
-                    if not outage and self.rng.random() < 0.5:
+                    if not outage and node.is_broker and self.rng.random() < 0.5:
                         self.health.until_named("BROKERS_DOWN", f"broker {node.number}")
                         self.apps.until_progress()
                     change(node)
@@ -103,8 +106,17 @@ class Team:
         if user:
             librdkafka, java = (parse_properties((operator.home / f"{user}.{it}").read_text()) for it in ("conf", "properties"))
             del librdkafka["bootstrap.servers"]
-        running = [node for node in operator.nodes if node.alive()]
-        return Connection(operator.bootstrap, [f"http{'s' * bool(user)}://{node.host}:8081" for node in running], librdkafka, java)
+        hosts = [node.host for node in operator.brokers if node.alive()]
+        passwords = {it.stem: it.read_text().strip() for it in operator.home.glob("*.password")}
+        return Connection(operator.bootstrap, [f"http{'s' * bool(user)}://{host}:8081" for host in hosts], librdkafka, java, hosts, passwords)
+
+    def add_producer(self, producer: NumberProducer) -> None:
+        self.apps.producers.append(producer)
+        producer.start(self.connection())
+
+    def add_super_users(self, *numbers: int) -> None:
+        """Adds the principals of these nodes to the settings of the next rolling restart."""
+        self.added_settings["super.users"] = ";".join([str(self.added_settings["super.users"]), *(f"User:CN=node-{it}" for it in numbers)])
 
     def write_client_settings(self, operator: Operator, user: str) -> None:
         operator.run(Section("security", "5. Connect").block("cat > shop.conf", {"shop": user, "localhost:9092": operator.bootstrap}))
@@ -139,6 +151,8 @@ class Team:
         """Every client makes progress, and the cluster has exactly what they were told."""
         self.apps.until_progress()
         self.apps.check(self.connection())
+        if self.member:
+            check_groups(self.operator)
         if self.backup:
             self.until_backed_up()
         self.health.check()

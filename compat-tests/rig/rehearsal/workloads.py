@@ -8,9 +8,10 @@ import ssl
 import threading
 import traceback
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
@@ -27,6 +28,8 @@ PARTITIONS = 5
 PROGRESS_SECONDS = 120
 # The clients notice a silent broker sooner than by default, which only shortens the test.
 REQUEST_TIMEOUT_MS = 5000
+IMPATIENT = {"reconnect.backoff.max.ms": 500, "socket.timeout.ms": REQUEST_TIMEOUT_MS, "socket.connection.setup.timeout.ms": REQUEST_TIMEOUT_MS,
+             "topic.metadata.refresh.interval.ms": REQUEST_TIMEOUT_MS}
 # Without idempotence a retry can duplicate a record, so this producer never retries. A failed record may be stored or not.
 ACKS_1 = {"acks": 1, "enable.idempotence": False, "retries": 0, "max.in.flight": 1}
 ACKS_ALL = {"acks": "all", "enable.idempotence": True}
@@ -39,10 +42,32 @@ class Connection(NamedTuple):
     registries: list[str]
     librdkafka: dict[str, str]
     java: dict[str, str]
+    # The hosts of the running brokers, and the password of each user.
+    hosts: list[str]
+    passwords: dict[str, str]
+
+    def as_user(self, user: str) -> Connection:
+        """Changes the login of the librdkafka clients."""
+        return self._replace(librdkafka=self.librdkafka | {"sasl.username": user, "sasl.password": self.passwords[user]})
 
     def read(self, topic: str) -> list[Record]:
         found = load.records(self, topic, settings=self.librdkafka)
         return [Record(it.partition(), it.offset(), it.key().decode(), it.value().decode()) for it in found]
+
+
+class Workload(Protocol):
+    name: str
+    errors: list[str]
+
+    def start(self, connection: Connection) -> None: ...
+
+    def stop(self) -> None: ...
+
+    def kill(self) -> None: ...
+
+    def until_progress(self) -> None: ...
+
+    def check(self, connection: Connection) -> list[str]: ...
 
 
 class Client(abc.ABC):
@@ -97,9 +122,8 @@ class NumberProducer(Client):
 
     def _run(self) -> None:
         producer = Producer({
-            "bootstrap.servers": self.connection.bootstrap, "client.id": self.topic, "log_level": 0, "reconnect.backoff.max.ms": 500,
-            "request.timeout.ms": REQUEST_TIMEOUT_MS, "socket.timeout.ms": REQUEST_TIMEOUT_MS, "socket.connection.setup.timeout.ms": REQUEST_TIMEOUT_MS,
-            "topic.metadata.refresh.interval.ms": REQUEST_TIMEOUT_MS, **self.connection.librdkafka, **self.settings})
+            "bootstrap.servers": self.connection.bootstrap, "client.id": self.topic, "log_level": 0, "request.timeout.ms": REQUEST_TIMEOUT_MS,
+            **IMPATIENT, **self.connection.librdkafka, **self.settings})
         while not self._stopping.wait(self.rng.uniform(0, 0.2)):
             number, self.sent = self.sent, self.sent + 1
             try:
@@ -236,7 +260,12 @@ class Applications:
         self.words = NumberProducer("shop-words", ACKS_ALL, rng)
         self.streams, self.schemas = WordCount(self.words, scratch), SchemaWriter(rng)
         self.producers = [self.clicks, self.orders, self.words]
-        self.all: list[NumberProducer | WordCount | SchemaWriter] = [*self.producers, self.schemas, self.streams]
+        # Later stages add the workers of a queue, and more producers.
+        self.workers: list[Workload] = []
+
+    @property
+    def all(self) -> list[Workload]:
+        return [*self.producers, self.schemas, self.streams, *self.workers]
 
     def restart(self, connection: Connection) -> None:
         for client in self.all:
@@ -244,13 +273,13 @@ class Applications:
             client.start(connection)
 
     def until_progress(self) -> None:
-        for client in self.all:
-            client.until_progress()
+        with ThreadPoolExecutor(len(self.all)) as pool:
+            list(pool.map(lambda client: client.until_progress(), self.all))
 
     def check(self, connection: Connection) -> None:
         problems = [f"{client.name}: {it}" for client in self.all for it in client.check(connection)]
         # Only these producers retry, and so only they must never fail.
-        problems += [f"{it.name}: {len(it.errors)} writes failed, such as {it.errors[0]}" for it in (self.orders, self.words) if it.errors]
+        problems += [f"{it.name}: {len(it.errors)} writes failed, such as {it.errors[0]}" for it in self.producers if it.settings is ACKS_ALL and it.errors]
         assert not problems, "\n".join(problems)
         LOG.info("Checked %s and %d schemas. Failed requests: %s", {it.topic: len(it.acknowledged) for it in self.producers}, len(self.schemas.registered),
                  {it.name: (len(it.errors), it.errors[-1]) for it in self.all if it.errors})
