@@ -60,6 +60,7 @@ pub const SLOW_RUST_TESTS: &[&str] = &[
     "storage::cleaner::tests::the_power_goes_at_every_disk_call_of_two_passes",
     "storage::cleaner::tests::the_power_goes_at_every_disk_call_of_two_passes_after_a_checkpoint",
     "the_backup_benchmark_restores_what_it_has_produced",
+    "the_large_log_is_filled_after_a_warm_up_on_other_topics",
     "the_scale_benchmark_compares_two_binaries",
     "wire::hostile::hostile_lengths_in_every_place_of_every_message_cost_nothing",
     "sim::cluster::health::tests::a_check_that_never_reports_healthy_is_found",

@@ -109,9 +109,9 @@ enum Command {
     #[cfg(feature = "schema-registry")]
     #[command(alias = "schema")]
     Schemas(commands::schemas::SchemasArgs),
-    /// Create and update topics, users, ACLs, quotas, group settings and broker defaults from YAML or JSON files
+    /// Create and update topics, users and their groups, ACLs, quotas, group settings and broker defaults from YAML or JSON files
     Apply(commands::apply::ApplyArgs),
-    /// Print the topics, users, ACLs, quotas, group settings and broker defaults of a cluster as a file for apply, without passwords
+    /// Print the topics, users and their groups, ACLs, quotas, group settings and broker defaults of a cluster as a file for apply, without passwords
     Export(commands::export::ExportArgs),
     /// Inspect and abort transactions
     #[command(alias = "transactions")]

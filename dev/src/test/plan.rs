@@ -123,7 +123,8 @@ impl Plan {
             (
                 self.tier < Tier::All,
                 "not run without --all: fuzz targets, `cargo install`, the README's commands, release checks, instruction counts, \
-                 the shipped build, the runbooks, the rehearsal, the long compatibility tests, the Python and Java packages, the Helm chart",
+                 the shipped build, the runbooks, the rehearsal, the long compatibility tests, the Python and Java packages, the Helm chart, \
+                 the Connect pipelines",
             ),
         ];
         groups.into_iter().filter_map(|(is_left_out, line)| is_left_out.then_some(line)).collect()
