@@ -119,23 +119,30 @@ class NumberProducer(Client):
         self.topic, self.settings, self.sent = topic, settings, 0
         self.acknowledged: dict[int, Ack] = {}
         self.windows: list[LossWindow] = []
+        # The partitions that wait for the result of a record.
+        self._pending: set[int] = set()
 
     def _run(self) -> None:
         producer = Producer({
             "bootstrap.servers": self.connection.bootstrap, "client.id": self.topic, "log_level": 0, "request.timeout.ms": REQUEST_TIMEOUT_MS,
             **IMPATIENT, **self.connection.librdkafka, **self.settings})
         while not self._stopping.wait(self.rng.uniform(0, 0.2)):
+            producer.poll(0)
             number, self.sent = self.sent, self.sent + 1
+            # Without idempotence, librdkafka sends later records to a new leader before one that is still queued for the dead leader.
+            if not self.settings["enable.idempotence"] and number % PARTITIONS in self._pending:
+                continue
             try:
                 producer.produce(self.topic, word(number), str(number), number % PARTITIONS, on_delivery=functools.partial(self._delivered, number))
+                self._pending.add(number % PARTITIONS)
             except KafkaException as error:
                 if error.args[0].fatal():
                     raise
                 self.errors.append(str(error))
-            producer.poll(0)
         assert producer.flush(PROGRESS_SECONDS) == 0, f"{self.name} cannot deliver its last records"
 
     def _delivered(self, number: int, error: Any, message: Any) -> None:
+        self._pending.discard(number % PARTITIONS)
         if error:
             self.errors.append(str(error))
         else:
