@@ -11,7 +11,7 @@ use crate::storage::{FileSlice, WaitsFor};
 use crate::types::{ErrorCode, Offset, ProducerId};
 use crate::wire::batch::{BatchHeader, HEADER_BYTES};
 
-/// Bytes read at once where batches are told apart: many small ones, or the header of a large one.
+/// Bytes read at once where batches are told apart, which covers many small ones. After a larger batch, only the next header is read.
 const WINDOW_BYTES: usize = 4096;
 
 /// What a member wants of each partition.
@@ -216,7 +216,8 @@ fn tell_apart(
     let mut aborted: Vec<_> = aborted.to_vec();
     aborted.sort_by_key(|&(_, first)| first);
     let mut aborted = aborted.into_iter().peekable();
-    while let Some(header) = window.header(at)? {
+    let mut read_bytes = WINDOW_BYTES;
+    while let Some(header) = window.header(at, read_bytes)? {
         let header = BatchHeader::of(&header);
         let total = header.total_bytes().and_then(|total| u32::try_from(total).ok());
         let Some(end) = total.and_then(|total| at.checked_add(total)).filter(|&end| end <= slice.len) else {
@@ -245,6 +246,7 @@ fn tell_apart(
             (true, true) => Content::LoneMarker,
         };
         placed.push((Fetched { first, last, content }, at..end));
+        read_bytes = if (end - at) as usize >= WINDOW_BYTES { HEADER_BYTES } else { WINDOW_BYTES };
         at = end;
     }
     Ok(placed)
@@ -273,7 +275,7 @@ struct Window<'a> {
 
 impl Window<'_> {
     /// The header at `at`; `None` if the slice ends before its end.
-    fn header(&mut self, at: u32) -> std::io::Result<Option<[u8; HEADER_BYTES]>> {
+    fn header(&mut self, at: u32, read_bytes: usize) -> std::io::Result<Option<[u8; HEADER_BYTES]>> {
         let has = |window: &Window<'_>| {
             let from = at.checked_sub(window.at)? as usize;
             window.bytes.get(from..)?.first_chunk().copied()
@@ -281,7 +283,7 @@ impl Window<'_> {
         if let Some(header) = has(self) {
             return Ok(Some(header));
         }
-        let len = (self.slice.len.saturating_sub(at)).min(WINDOW_BYTES as u32);
+        let len = (self.slice.len.saturating_sub(at)).min(read_bytes as u32);
         let part = FileSlice {
             file: Arc::clone(&self.slice.file),
             position: self.slice.position + u64::from(at),

@@ -84,21 +84,17 @@ pub struct ShareState {
 
 impl ShareState {
     /// The parts of `batch` whose records were not acknowledged or archived in the same delivery or a later one.
-    pub(super) fn unsettled_parts(&self, batch: StateBatch) -> Vec<StateBatch> {
+    pub(super) fn unsettled_parts(&self, batch: StateBatch) -> impl Iterator<Item = StateBatch> {
         let from = self.batches.partition_point(|old| old.last < batch.first);
-        let overlapping = self.batches[from..].iter().take_while(|old| old.first <= batch.last);
-        let mut parts = Vec::new();
+        let overlapping = self.batches[from..].iter().take_while(move |old| old.first <= batch.last);
+        let settled = overlapping.filter(move |old| old.is_settled() && old.count >= batch.count);
+        // Each part ends before a settled range, and the last one at the end of the batch.
+        let ends = settled.map(|old| (old.first - 1, old.last)).chain([(batch.last, batch.last)]);
         let mut first = batch.first;
-        for settled in overlapping.filter(|old| old.is_settled() && old.count >= batch.count) {
-            if first < settled.first {
-                parts.push(StateBatch { first, last: settled.first - 1, ..batch });
-            }
-            first = settled.last.saturating_add(1);
-        }
-        if first <= batch.last {
-            parts.push(StateBatch { first, ..batch });
-        }
-        parts
+        let parts = ends.map(move |(last, skipped)| {
+            StateBatch { first: std::mem::replace(&mut first, skipped.saturating_add(1)), last, ..batch }
+        });
+        parts.filter(|part| part.first <= part.last)
     }
 
     /// True if storing `batch` makes an acknowledged or archived record unsettled again.
@@ -133,7 +129,7 @@ impl Hard {
 pub fn overlay(batches: &mut Vec<StateBatch>, new: &[StateBatch], start: Offset) {
     for batch in new.iter().filter(|batch| batch.first <= batch.last && batch.last >= start) {
         let from = batches.partition_point(|old| old.last < batch.first);
-        let to = batches.partition_point(|old| old.first <= batch.last);
+        let to = from + batches[from..].iter().take_while(|old| old.first <= batch.last).count();
         let before = batches.get(from).filter(|old| from < to && old.first < batch.first);
         let before = before.map(|old| StateBatch { last: batch.first - 1, ..*old });
         let after = batches.get(to.wrapping_sub(1)).filter(|old| from < to && old.last > batch.last);

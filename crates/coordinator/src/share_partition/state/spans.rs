@@ -231,7 +231,10 @@ impl Spans {
             let Some(chunk) = self.chunks.get_mut(index) else { break };
             changed.push(index);
             let untouched = chunk.spans.partition_point(|(_, span)| span.last < range.0);
-            for (mut first, mut span) in chunk.spans.split_off(untouched) {
+            let old = chunk.spans.split_off(untouched);
+            let end = old.last().map_or(Offset::MIN, |(_, span)| span.last);
+            chunk.spans.reserve(old.len() + ranges.partition_point(|range| range.0 <= end) + 1);
+            for (mut first, mut span) in old {
                 // Each turn splits off the records before the next range, or those in it.
                 while let Some(&(range_first, range_last, argument)) =
                     ranges.first().filter(|range| range.0 <= span.last)
