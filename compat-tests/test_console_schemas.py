@@ -4,7 +4,7 @@ import json
 import subprocess
 
 import pytest
-from confluent_kafka import TopicCollection
+from confluent_kafka import Producer, TopicCollection
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer
@@ -216,3 +216,16 @@ def test_the_registrys_topic_is_internal_in_the_console_but_not_in_metadata(cons
     assert listed["ordinary"] == 2 and not any(name.startswith("_") for name in listed)
     console.open()
     assert (console.tiles()["Topics"], console.tiles()["Partitions"]) == (str(len(listed)), str(sum(listed.values())))
+
+
+def test_a_number_that_a_schema_happens_to_decode_is_found_and_shown(console, node):
+    create_topics(node, "ambiguous")
+    key = bytes([0]) + register(node, "unrelated-value", '"long"').to_bytes(4) + bytes([0x81, 0x82, 0x03])
+    number = int.from_bytes(key)
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True})
+    producer.produce("ambiguous", b"value", key)
+    assert producer.flush(60) == 0
+    console.open("/topic/records", topic="ambiguous", q=str(number), **{"in": "key"})
+    assert len(console.records()) == 1
+    console.open("/topic/record", topic="ambiguous", partition=0, offset=0)
+    assert f"Without a schema, it is {number} as int64" in console.page.inner_text("main")

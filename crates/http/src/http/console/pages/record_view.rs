@@ -163,7 +163,11 @@ impl Excerpt {
                 let name =
                     label.name.as_ref().map_or_else(String::new, |it| format!(" ({})", text::visible(it)));
                 let size = text::size(stored.unwrap_or_default().len() as u64);
-                Some(Ok(format!("{size}, decoded with {} schema {id}{name}", label.schema_type)))
+                // A 64-bit integer can begin with the id of a schema that happens to decode the rest.
+                let number = stored.and_then(|it| readings(it).into_iter().next());
+                let number = number.map(|it| format!(". Without a schema, it is {}{}", it.number, it.suffix));
+                let number = number.unwrap_or_default();
+                Some(Ok(format!("{size}, decoded with {} schema {id}{name}{number}", label.schema_type)))
             }
             // Every small 64-bit integer begins like a record with the schema id 0.
             Decoded::Failed(_) if matches!(stored, Some([0, 0, 0, 0, 0, _, _, _])) => None,

@@ -85,14 +85,9 @@ impl<'a> Query<'a> {
         let has = |bytes: Option<&[u8]>| {
             bytes.is_some_and(|it| pattern.is_match(it) || pattern.is_number_match(it))
         };
-        // A part that a schema has decoded is not shown as a number.
-        let in_part = |decoded: &Decoded, stored: Option<&[u8]>| match decoded.json() {
-            Some(json) => pattern.is_match(json.as_bytes()) || stored.is_some_and(|it| pattern.is_match(it)),
-            None => has(stored),
-        };
         let in_headers = || { record.headers }.any(|(key, value)| has(Some(key)) || has(value));
-        let in_key = || in_part(key, record.key);
-        let in_value = || in_part(value, record.value);
+        let in_key = || has(key.json().map(str::as_bytes)) || has(record.key);
+        let in_value = || has(value.json().map(str::as_bytes)) || has(record.value);
         match self.cx.text("in") {
             "key" => in_key(),
             "value" => in_value(),
