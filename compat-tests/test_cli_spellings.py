@@ -147,6 +147,7 @@ def test_a_terminal_gets_escapes_for_the_record_but_not_for_the_format(broker, t
     (["%d{go[2006}"], "in brackets"),
     (["yaml"], "use json, or a format"),
     ([""], "use json, or a format"),
+    (["-e"], "use json, or a format"),
     (["%s", "--json"], "cannot be used with"),
     (["%s", "--print", "key"], "cannot be used with"),
 ])

@@ -106,8 +106,8 @@ enum Format {
 fn parse_format(text: &str) -> Result<Format, String> {
     match text {
         "json" => Ok(Format::Json),
-        // A group would commit its records while the command printed only this word for each.
-        _ if text.chars().all(char::is_alphabetic) => {
+        // A group would commit its records while the command printed only this word, or the next option, for each.
+        _ if text.chars().all(char::is_alphabetic) || (text.starts_with('-') && !text.contains('%')) => {
             Err(r"use json, or a format with tokens such as '%k %s\n'".to_owned())
         }
         _ => Template::parse(text).map(Format::Template),
