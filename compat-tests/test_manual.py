@@ -158,7 +158,7 @@ def test_the_readme_works(reader):
 @pytest.mark.ottla_only("the examples start ottla")
 def test_the_getting_started_guide_works(reader):
     output = follow(reader, "docs/guides/getting-started.md")
-    assert READY_LINES["dev-cluster"] in output and output.count("still writable\n") == 2, output
+    assert READY_LINES["dev-cluster"] in output and output.count("replicated\nstill writable\n") == 2, output
 
 
 @pytest.mark.curl
