@@ -65,8 +65,6 @@ def move_clients(team: Team, new: Operator) -> None:
     team.create_user(old, "mirror")
     for resource in ("--topic", "--group", "--cluster"):
         old.run(copy.line(f"User:mirror {resource}"))
-    # Step 2 names this right, without which a queue would arrive without its back-off and its dead-letter topic.
-    old.run(copy.line("User:mirror --group", {"Read": "DescribeConfigs"}))
     new.run(copy.line("mirror create", {"kafka-1:9092": old.bootstrap, "kafka.properties": team.write_profile(old, "mirror")}) + " --acls")
     team.create_user(new, old.application)
     team.write_client_settings(new, old.application)
