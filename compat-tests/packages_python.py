@@ -98,7 +98,7 @@ def test_the_api(project: Project) -> None:
 
 
 def test_the_fixtures_of_a_wider_scope(project: Project) -> None:
-    assert " 5 passed" in project.pytest("test_scopes.py", "test_scopes_next.py")
+    assert " 6 passed, 1 skipped" in project.pytest("test_scopes.py", "test_scopes_next.py")
 
 
 def test_the_examples_of_the_guide_pass(project: Project) -> None:
@@ -114,7 +114,7 @@ def test_the_examples_of_the_guide_pass(project: Project) -> None:
 
 @pytest.mark.parametrize("workers", ["0", "2"])
 def test_a_failure_shows_the_logs(project: Project, workers: str) -> None:
-    output = project.pytest("-n", workers, "--junitxml=report.xml", "test_failing.py", status=1)
+    output = project.pytest("-n", workers, "--junitxml=report.xml", "test_failing.py", "-k", "not TestOuter", status=1)
     assert len(ElementTree.parse(project.home / "report.xml").findall(".//testcase/*[@message]")) == 8, output
     parts = re.split(r"^_+ (?:ERROR at setup of )?test_(\w+) _+$", output, flags=re.MULTILINE)
     reports = dict(zip(parts[1::2], parts[2::2], strict=True))
@@ -124,6 +124,11 @@ def test_a_failure_shows_the_logs(project: Project, workers: str) -> None:
     assert "Unexpected argument 'topic'" in reports["marker"]
     assert "override the fixture session_kafka_options" in reports["scope"]
     assert re.search("ClusterError: .*num.partitions", reports["start"], re.DOTALL)
+
+
+def test_a_nested_class_cannot_configure_the_cluster_of_its_outer_class(project: Project) -> None:
+    output = project.pytest("test_failing.py::TestOuter", status=1)
+    assert "put the marker on the class TestOuter" in output and "1 passed, 1 error" in output
 
 
 def test_500_tests_leave_nothing(project: Project) -> None:

@@ -53,3 +53,13 @@ def test_start(kafka_broker):
 @pytest.mark.kafka(topics=["ignored"])
 def test_scope(session_kafka_broker):
     pass
+
+
+class TestOuter:
+    def test_outer(self, class_kafka_broker):
+        pass
+
+    @pytest.mark.kafka(topics=["ignored"])
+    class TestNested:
+        def test_nested(self, class_kafka_broker):
+            pass

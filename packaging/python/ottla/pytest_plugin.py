@@ -14,6 +14,8 @@ MARKER = (
 OPTIONS = {"settings", "topics", "secure", "first_node_id", "port", "registry_port", "listeners", "allow_unknown_settings"}
 # The prefix of the fixtures that read the markers of each kind of node, from the narrowest scope to the widest.
 PREFIXES = {pytest.Item: "", pytest.Class: "class_", pytest.Module: "module_", pytest.Session: "session_"}
+# The node whose markers configured each open fixture. A nested class gets the open cluster of its outer class.
+_owners: dict[str, pytest.Item | pytest.Collector] = {}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -29,7 +31,11 @@ def _fixture(name: str, nodes: int, scope: Literal["function", "class", "module"
                 _reject(marker.args[0])
             declared.append(marker.kwargs)
         with Cluster(nodes, **_merge(declared)) as started:
-            yield started
+            _owners[name] = request.node
+            try:
+                yield started
+            finally:
+                del _owners[name]
 
     source = "The fixture `session_kafka_options`" if scope == "session" else "`@pytest.mark.kafka`"
     size = "one node" if nodes == 1 else "three nodes"
@@ -73,19 +79,20 @@ def _merge(declared: list[dict[str, Any]]) -> dict[str, Any]:
     return merged | {"settings": settings, "topics": topics, "listeners": listeners.values()}
 
 
-@pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Fails a test whose marker would be ignored, because the test's only clusters outlive what the marker is written on."""
     requested = getattr(item, "fixturenames", ())
-    used = [kind for kind, prefix in PREFIXES.items() if f"{prefix}kafka_broker" in requested or f"{prefix}kafka_cluster" in requested]
+    used = [(kind, name) for kind, prefix in PREFIXES.items() for name in (f"{prefix}kafka_broker", f"{prefix}kafka_cluster") if name in requested]
     if not used:
         return
+    kind, name = used[0]
     # Outside a class, pytest gives a class fixture the scope of the test.
-    owner = item.getparent(used[0]) or item
-    for node, _ in item.iter_markers_with_node("kafka"):
-        if node not in owner.listchain():
-            scope = PREFIXES[used[0]].rstrip("_")
-            remedy = "override the fixture session_kafka_options" if scope == "session" else f"put the marker on the {scope}"
+    owner = _owners.get(name) or item.getparent(kind) or item
+    for node, marker in item.iter_markers_with_node("kafka"):
+        # A marker without arguments only selects tests, as in `pytest -m kafka`.
+        if (marker.args or marker.kwargs) and node not in owner.listchain():
+            scope = PREFIXES[kind].rstrip("_")
+            remedy = "override the fixture session_kafka_options" if scope == "session" else f"put the marker on the {scope} {owner.name}"
             pytest.fail(f"The kafka marker of {node.name} cannot configure a cluster that the whole {scope} shares: {remedy}", pytrace=False)
 
 
