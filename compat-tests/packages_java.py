@@ -151,7 +151,7 @@ def class_path_of(project: Path) -> str:
 def test_embedded_kafka_tests_run_on_ottla_in_either_order_of_the_class_path(dependency: str, user: User, is_first: bool) -> None:
     project = spring_project(user.home / "project", dependency, is_first)
     passed = maven_test(project, user, f"-Dtest.listener.port={free_port()}", f"-Dtest.broker.port={free_port()}")
-    assert sorted(passed) == ["BootTest", "ConditionTest", *["ConstructedTest"] * 3, *["ContextTest"] * 3]
+    assert sorted(passed) == ["BootTest", "ConditionTest", *["ConstructedTest"] * 4, *["ContextTest"] * 3]
     class_path = class_path_of(project)
     assert (class_path.index("/ottla-0-test-") < class_path.index("/spring-kafka-test-")) == is_first
 
@@ -165,7 +165,15 @@ def test_the_zookeeper_broker_of_spring_kafka_3_is_ottla_too(dependency: str, us
     pom.write_text(text.replace("<dependencies>", "<dependencies>" + starter))
     # This test calls methods that Spring Kafka 4 has added.
     (project / "src/test/java/app/ContextTest.java").unlink()
-    assert maven_test(project, user, "-Dtest=BootTest") == ["BootTest"]
+    (project / "src/test/java/app/AddressTest.java").write_text("""package app;
+        class AddressTest {
+            @org.junit.jupiter.api.Test
+            void aFixedPortIsKnownBeforeTheStart() {
+                var broker = new org.springframework.kafka.test.EmbeddedKafkaZKBroker(1).kafkaPorts(9492);
+                org.junit.jupiter.api.Assertions.assertEquals("127.0.0.1:9492", broker.getBrokerAddress(0).toString());
+            }
+        }""")
+    assert sorted(maven_test(project, user, "-Dtest=AddressTest,BootTest")) == ["AddressTest", "BootTest"]
     assert "/spring-kafka-test-3.3." in class_path_of(project)
 
 

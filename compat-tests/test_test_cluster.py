@@ -266,6 +266,11 @@ def test_settings_apply_and_the_variables_of_the_application_do_not(run):
     assert len(cluster.call("logs", lines=2)["logs"].splitlines()) == 3
 
 
+def test_a_minimum_heartbeat_interval_raises_the_default(run):
+    cluster = run(*(f"-ogroup.{kind}.min.heartbeat.interval.ms=500" for kind in ("consumer", "share", "streams"))).ready()
+    assert cluster.call("create_topic", topic="t") == {"ok": True}
+
+
 def test_retention_starts_without_a_delay(run):
     cluster = run().ready()
     client = AdminClient({"bootstrap.servers": cluster.info["bootstrap_servers"]})

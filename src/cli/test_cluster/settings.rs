@@ -70,8 +70,9 @@ pub(super) struct ClusterSettings {
 
 impl ClusterSettings {
     pub(super) fn new(env: &Env, args: &TestClusterArgs) -> Result<ClusterSettings, CliError> {
-        let settings = overrides(&args.overrides)?;
+        let mut settings = overrides(&args.overrides)?;
         check(&settings, args).map_err(CliError::Other)?;
+        raise_heartbeat_intervals(&mut settings);
         let pairs: Vec<_> = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
         let mut layout = Layout::new(args.nodes, &pairs).map_err(CliError::Other)?;
         layout.topology.first_id = args.first_node_id;
@@ -186,6 +187,18 @@ impl ClusterSettings {
     /// The node must exist.
     pub(super) fn node(&self, id: NodeId) -> &NodeSettings {
         &self.nodes[self.layout.topology.index(id)]
+    }
+}
+
+/// A node would not start with the short default interval if the test sets a higher minimum.
+fn raise_heartbeat_intervals(settings: &mut Props) {
+    for (key, default) in DEFAULTS {
+        let Some(kind) = key.strip_suffix(".heartbeat.interval.ms") else { continue };
+        let minimum = settings.get(&format!("{kind}.min.heartbeat.interval.ms"));
+        let minimum = minimum.and_then(|it| it.trim().parse::<i32>().ok());
+        if let Some(minimum) = minimum.filter(|it| default.parse().is_ok_and(|default| *it > default)) {
+            settings.entry((*key).to_owned()).or_insert(minimum.to_string());
+        }
     }
 }
 

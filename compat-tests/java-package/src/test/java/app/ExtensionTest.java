@@ -163,9 +163,10 @@ class ExtensionTest {
     }
 
     @Test
-    void theRunHasOneClusterForEachSetOfOptions() {
-        assertThat(failures(Global.class, GlobalByInheritance.class, GlobalMethods.class)).isEmpty();
-        assertClosed(Global.SEEN, 2);
+    void theJvmHasOneClusterForEachSetOfOptions() {
+        assertThat(failures(Global.class)).isEmpty();
+        assertThat(failures(GlobalByInheritance.class, GlobalMethods.class)).isEmpty();
+        assertThat(Global.SEEN).hasSize(2).allSatisfy(kafka -> assertThat(kafka.dataDir()).exists());
     }
 
     @Retention(RetentionPolicy.RUNTIME)

@@ -4,6 +4,8 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.net.ConnectException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.net.Socket;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
@@ -48,6 +50,20 @@ class ConstructedTest {
             broker.destroy();
         }
         assertThatThrownBy(() -> new Socket("127.0.0.1", port).close()).isInstanceOf(ConnectException.class);
+    }
+
+    @Test
+    void optionsThatSpringsBrokerDoesNotUseFailNoStart() throws Exception {
+        try (ServerSocket taken = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            EmbeddedKafkaBroker broker = new EmbeddedKafkaKraftBroker(1, 1).kafkaPorts(taken.getLocalPort())
+                    .brokerProperties(Map.of("transaction.state.log.replication.factor", "3"));
+            broker.afterPropertiesSet();
+            try {
+                Brokers.ottlaSettings(broker.getBrokersAsString());
+            } finally {
+                broker.destroy();
+            }
+        }
     }
 
     @Test

@@ -7,8 +7,10 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.ExtensionConfigurationException;
@@ -28,6 +30,8 @@ import org.opentest4j.TestAbortedException;
  */
 public final class OttlaExtension implements ParameterResolver, AfterEachCallback, AfterAllCallback {
     private static final ExtensionContext.Namespace NAMESPACE = ExtensionContext.Namespace.create(OttlaExtension.class);
+    /** By their options. JUnit's root store would not do, because a build tool may start a new run for each class. */
+    private static final Map<Set<String>, Slot> GLOBAL = new ConcurrentHashMap<>();
 
     /** Lets a constructor receive the cluster of its test. JUnit calls this method since 5.12. */
     @Override
@@ -101,8 +105,7 @@ public final class OttlaExtension implements ParameterResolver, AfterEachCallbac
 
     private static Slot slot(ExtensionContext owner) {
         if (annotations(owner).stream().anyMatch(OttlaTest::global)) {
-            Set<String> options = Set.copyOf(builder(owner).arguments());
-            return owner.getRoot().getStore(NAMESPACE).getOrComputeIfAbsent(options, _ -> new Slot(), Slot.class);
+            return GLOBAL.computeIfAbsent(Set.copyOf(builder(owner).arguments()), _ -> new Slot());
         }
         // A store also returns the values of its parents, so each owner needs its own key.
         return owner.getStore(NAMESPACE).getOrComputeIfAbsent(owner.getUniqueId(), id -> new Slot(), Slot.class);

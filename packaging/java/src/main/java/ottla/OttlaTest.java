@@ -52,7 +52,7 @@ public @interface OttlaTest {
     boolean shared() default false;
 
     /**
-     * Like {@link #shared}, but the cluster lasts until the end of the test run, and serves every class and method whose
+     * Like {@link #shared}, but the cluster lasts until the JVM exits, and serves every class and method whose
      * annotation is global and has the same options. Put it on a base class or on an annotation of your own.
      */
     boolean global() default false;

@@ -16,6 +16,8 @@ final class BrokerProperties {
             "advertised.listeners", "broker.id", "controller.listener.names", "controller.quorum.bootstrap.servers",
             "controller.quorum.voters", "inter.broker.listener.name", "listener.security.protocol.map", "listeners", "log.dir",
             "log.dirs", "metadata.log.dir", "node.id", "port", "process.roles", "security.inter.broker.protocol");
+    /** A cluster creates these topics at its start. Kafka creates them on first use, and until then accepts a value that is too high. */
+    private static final Set<String> REPLICATION_FACTORS = Set.of("offsets.topic.replication.factor", "transaction.state.log.replication.factor");
     /** The cluster's own listener has this name, so a test's listener of that name gets {@link #RENAMED}. */
     private static final String PLAINTEXT = "PLAINTEXT";
     private static final String RENAMED = "EMBEDDED";
@@ -36,11 +38,13 @@ final class BrokerProperties {
         return (listeners.containsKey("EXTERNAL") ? Optional.of("EXTERNAL") : listeners.keySet().stream().findFirst()).map(BrokerProperties::rename);
     }
 
-    void applyTo(Cluster.Builder cluster) {
+    void applyTo(Cluster.Builder cluster, int nodes) {
         String prefix = "listener.name.plaintext.";
         properties.forEach((key, value) -> {
             if (key.startsWith(prefix) && listeners.containsKey(PLAINTEXT)) {
                 cluster.setting("listener.name." + RENAMED.toLowerCase(Locale.ROOT) + "." + key.substring(prefix.length()), value);
+            } else if (REPLICATION_FACTORS.contains(key) && value.toString().strip().matches("\\d{1,9}")) {
+                cluster.setting(key, Math.min(Integer.parseInt(value.toString().strip()), nodes));
             } else if (!ASSIGNED.contains(key)) {
                 cluster.setting(key, value);
             }

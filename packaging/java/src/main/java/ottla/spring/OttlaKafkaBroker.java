@@ -1,7 +1,11 @@
 package ottla.spring;
 
+import static java.lang.System.Logger.Level.WARNING;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.Collections;
@@ -15,6 +19,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.AdminClient;
 import org.apache.kafka.clients.admin.NewTopic;
@@ -110,9 +115,9 @@ public class OttlaKafkaBroker implements EmbeddedKafkaBroker {
         Cluster.Builder builder = Cluster.builder().nodes(count).firstNodeId(0).allowUnknownSettings(true).settings(Map.of(
                 "num.partitions", partitions, "default.replication.factor", 1, "min.insync.replicas", 1, "offsets.topic.replication.factor", count));
         BrokerProperties properties = new BrokerProperties(brokerProperties);
-        properties.applyTo(builder);
+        properties.applyTo(builder, count);
         if (properties.reportedListener().isEmpty()) {
-            builder.ports(ports);
+            builder.ports(IntStream.of(ports).map(this::usablePort).toArray());
         }
         Cluster cluster = builder.start();
         try {
@@ -123,10 +128,25 @@ public class OttlaKafkaBroker implements EmbeddedKafkaBroker {
             }
         }
         String addresses = properties.reportedListener().map(cluster::bootstrapServers).orElseGet(cluster::bootstrapServers)
-                .replace("127.0.0.1:", reportedHost() + ":");
+                .replace(LOOPBACK + ":", reportedHost() + ":");
         running = new Running(cluster, addresses);
         Stream.of(SPRING_EMBEDDED_KAFKA_BROKERS, brokerListProperty, System.getProperty(BROKER_LIST_PROPERTY))
                 .filter(name -> name != null && !name.isEmpty()).forEach(name -> System.setProperty(name, addresses));
+    }
+
+    /** Spring's KRaft broker ignores its ports, so a suite that passes on it may name one port in several cached contexts. */
+    int usablePort(int port) {
+        try (ServerSocket _ = new ServerSocket(port, 1, InetAddress.ofLiteral(LOOPBACK))) {
+            return port;
+        } catch (IOException e) {
+            System.getLogger(OttlaKafkaBroker.class.getName()).log(WARNING, "The embedded broker takes a free port instead of " + port + ": " + e.getMessage());
+            return 0;
+        }
+    }
+
+    /** Returns the ports of {@link #kafkaPorts} while the cluster is not running, and otherwise none. */
+    int[] plannedPorts() {
+        return running == null ? ports : new int[0];
     }
 
     /** The name of the loopback address in {@link #getBrokersAsString}, which tests compare with a constant. */
