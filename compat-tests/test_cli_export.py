@@ -4,12 +4,12 @@ import json
 import pytest
 from rig.admin import create_topics
 from rig.broker import Broker
+from rig.connect import DISTRIBUTED, REPLICAS, Worker
 from rig.schema_registry import Registry, enable_registry, schema_request
 from rig.streams import StreamsApp
 from rig.wait import until
 from test_cli_apply_shared import apply, settle, topic_names
 from test_cli_resources import Cli
-from test_connect import Worker
 
 pytestmark = pytest.mark.ottla_only("this is ottla's command line")
 
@@ -77,7 +77,7 @@ def test_an_export_of_a_cluster_with_streams_connect_and_the_registry_changes_no
     settings = {"bootstrap.servers": broker.bootstrap, "group.id": "workers", **of_connect, **converters}
     app = StreamsApp(broker, "words", ["lines"], "counts").start()
     try:
-        with Worker(broker, "org.apache.kafka.connect.cli.ConnectDistributed", settings) as worker:
+        with Worker(broker.dir, DISTRIBUTED, REPLICAS | settings) as worker:
             worker.connect("sink", "FileStreamSink", topics="counts", file=broker.dir / "sink")
             app.until_running()
             names = topic_names(cli)

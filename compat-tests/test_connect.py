@@ -4,13 +4,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from rig.admin import admin_at, answered, committed, create_topics
-from rig.connect import DISTRIBUTED, Worker
+from rig.connect import DISTRIBUTED, REPLICAS, Worker
 from rig.load import fill, records
 
 pytestmark = pytest.mark.java
-
-# Of the topics that Connect makes for itself.
-REPLICAS = {f"{kind}.storage.replication.factor": 1 for kind in ("config", "offset", "status")}
 
 
 def config_of(broker, topic):

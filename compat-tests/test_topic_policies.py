@@ -13,11 +13,11 @@ from rig.admin import admin_at, create_topics
 from rig.broker import Broker
 from rig.cli import cli, command, replicas, result, run
 from rig.cluster import Cluster
+from rig.connect import DISTRIBUTED, Worker
 from rig.load import fill, records
 from rig.schema_registry import Registry, enable_registry
 from rig.streams import StreamsApp
 from rig.wait import until
-from test_connect import Worker
 
 pytestmark = pytest.mark.ottla_only("Kafka needs Java plug-ins for topic policies")
 
@@ -259,7 +259,7 @@ def test_connect_passes_the_recommended_policy(cluster, tmp_path):
     connect_defaults = {f"{kind}.storage.replication.factor": 3 for kind in ("config", "offset", "status")}
     converters = {f"{what}.converter": "org.apache.kafka.connect.storage.StringConverter" for what in ("key", "value")}
     properties = {"bootstrap.servers": cluster.bootstrap, "group.id": "payments.connect", **internal, **connect_defaults, **converters}
-    with Worker(cluster, "org.apache.kafka.connect.cli.ConnectDistributed", properties) as worker:
+    with Worker(cluster.dir, DISTRIBUTED, properties) as worker:
         worker.connect("source", "FileStreamSource", topic="payments.lines", file=source)
         worker.until("the line is copied", lambda: "payments.lines" in names(cluster) and records(cluster, "payments.lines"))
     assert set(internal.values()) <= names(cluster)

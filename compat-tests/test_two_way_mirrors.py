@@ -7,6 +7,7 @@ import pytest
 from confluent_kafka import Consumer
 
 from rig.admin import committed
+from rig.connect import REPLICAS, Worker
 from rig.consumers import CLASSIC, CONSUMER, FAST_REBALANCES
 from rig.links import Links
 from rig.load import records
@@ -14,7 +15,6 @@ from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
 from rig.runbook import DOCS, Page, quotes
 from rig.schema_registry import Registry, avro_record, enable_registry, schema_request
 from rig.wait import until
-from test_connect import Worker
 
 pytestmark = pytest.mark.ottla_only("it has no mirrors")
 
@@ -263,7 +263,7 @@ def test_mirror_maker_copies_in_both_directions(sites):
         name = site.node.name
         properties |= {f"{name}.bootstrap.servers": site.remote, f"{name}->{other.node.name}.enabled": "true",
                        f"{name}.plugin.discovery": "service_load", f"{name}.offset.flush.interval.ms": 500}
-    with Worker(west.node, "org.apache.kafka.connect.mirror.MirrorMaker", properties) as worker:
+    with Worker(west.node.dir, "org.apache.kafka.connect.mirror.MirrorMaker", REPLICAS | properties) as worker:
         for site, other in (sites, reversed(sites)):
             name = site.node.name
             worker.until(f"the group of {name} is copied", lambda name=name, other=other: committed(other, f"billing-{name}", f"{name}.orders") == {0: 100})

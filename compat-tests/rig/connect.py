@@ -13,6 +13,8 @@ from .process import DIES_WITH_US
 from .wait import until
 
 DISTRIBUTED = "org.apache.kafka.connect.cli.ConnectDistributed"
+# The settings for a cluster with one broker.
+REPLICAS = {f"{kind}.storage.replication.factor": 1 for kind in ("config", "offset", "status")}
 
 
 class Worker:
