@@ -35,7 +35,7 @@ import java.util.stream.Stream;
  * never replaced, so they need no lock.
  *
  * <p>A Kubernetes pod may have no directory that is safe from other users: the user has no home, and an emptyDir is
- * writable by all and lacks the sticky bit. Each JVM then extracts to a file without a name, which nobody can swap.
+ * writable by all and lacks the sticky bit. Each JVM then extracts to a file without a name, which no other user can swap.
  */
 final class Binary {
     private static final Duration UNUSED_RETENTION = Duration.ofDays(7);
