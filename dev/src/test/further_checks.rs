@@ -32,6 +32,10 @@ pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tal
         checks.merge(phases.run("Connect pipelines", || connect_pipelines(plan)));
         let counts = phases.run("instruction counts", instruction_counts::check);
         checks.merge(Tally::of([("instruction counts", counts)]));
+        checks.merge(Tally::of([(
+            "build without features",
+            phases.run("no features", check_without_features),
+        )]));
         let shipped = phases.run("build as shipped", build_as_shipped);
         let fuzzed = phases.run("fuzz targets", || run_fuzzers(can_fuzz));
         checks.merge(Tally::of(phases.run("release checks", release_checks::check)));
@@ -79,6 +83,12 @@ fn connect_pipelines(plan: &Plan) -> Tally {
         Ok(()) => python::run(plan, &plan.binary(), tiers::CONNECT_PIPELINES, &[]),
         Err(why) => Tally::of([("Connect pipelines", Outcome::Skipped(why))]),
     }
+}
+
+/// Every other build has the default features, and would not notice code that needs one of them by mistake.
+fn check_without_features() -> Outcome {
+    let compiles = passes(cargo(&["check", "--package", "ottla", "--no-default-features"]));
+    if compiles { Outcome::Passed } else { Outcome::Failed("it does not compile".to_owned()) }
 }
 
 /// Runs the fuzz targets unless nothing here can build them.
