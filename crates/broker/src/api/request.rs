@@ -269,6 +269,14 @@ impl ConnectionInfo {
         }
         tokio::time::timeout(SCARCE_WORK_WAIT, work).await.ok()
     }
+
+    /// True if the client has named librdkafka as its software. Confluent's bindings replace that name with their own.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        let software = self.software.lock();
+        software
+            .as_ref()
+            .is_some_and(|(name, _)| name.contains("rdkafka") || name.starts_with("confluent-kafka-"))
+    }
 }
 
 impl Drop for ConnectionInfo {

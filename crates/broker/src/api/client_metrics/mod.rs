@@ -44,7 +44,7 @@ impl Api for GetTelemetrySubscriptions {
             let client = identity(cx, id.unwrap_or_else(|| metrics.new_instance_id()));
             let image = cx.broker.image();
             // librdkafka prints a line to standard error when it gets an id. Without one it stays silent, and asks again after the interval.
-            if id.is_none() && client.is_librdkafka() && !metrics.has_subscriptions(&image) {
+            if id.is_none() && cx.connection.is_librdkafka() && !metrics.has_subscriptions(&image) {
                 return Ok((uuid::Uuid::nil(), Arc::new(Rules::default().subscription(&client))));
             }
             Ok((client.instance_id, metrics.subscribe(&image, client)?))

@@ -26,11 +26,6 @@ pub(super) struct ClientIdentity {
 }
 
 impl ClientIdentity {
-    /// Confluent's bindings replace librdkafka's name with their own, and most others keep it.
-    pub(super) fn is_librdkafka(&self) -> bool {
-        self.software_name.contains("rdkafka") || self.software_name.starts_with("confluent-kafka-")
-    }
-
     fn attribute(&self, selector: &str) -> Option<String> {
         Some(match selector {
             "client_instance_id" => uuid_to_base64(self.instance_id),

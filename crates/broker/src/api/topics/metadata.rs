@@ -120,10 +120,7 @@ impl Api for Metadata {
 /// The error of a topic whose automatic creation the topic policy has rejected. With UNKNOWN_TOPIC_OR_PARTITION, a producer would wait
 /// for the topic without learning why it is missing. librdkafka ignores POLICY_VIOLATION here, and would hold the records until they expire.
 fn policy_error(cx: &RequestContext) -> ErrorCode {
-    let software = cx.connection.software.lock();
-    let is_librdkafka =
-        software.as_ref().is_some_and(|(name, _)| name.contains("rdkafka") || name.starts_with("confluent-kafka-"));
-    if is_librdkafka { ErrorCode::InvalidTopicException } else { ErrorCode::PolicyViolation }
+    if cx.connection.is_librdkafka() { ErrorCode::InvalidTopicException } else { ErrorCode::PolicyViolation }
 }
 
 /// Splits off the responses for names that the client may not describe, or that are missing and that it may not create. Ids are
