@@ -14,7 +14,9 @@ from rig.admin import create_coordinator_topics, create_topics
 from rig.cli import cli, command, result
 from rig.cluster import Cluster
 from rig.load import Load, check, records
+from rig.logins import Login
 from rig.network import Network
+from rig.producers import JavaProducer
 from rig.wait import until
 
 pytestmark = [pytest.mark.network, pytest.mark.ottla_only("Kafka has no min.insync.racks"), pytest.mark.exclusive("clients must resume within 15 s")]
@@ -191,6 +193,26 @@ def test_two_sites_resume_unattended(sites: Sites, lost: str, controller: int) -
     sites.serving = [it for it in SITES if it != survivor]
     until("the other site leads everything", lambda: sites.leaders() <= set(SITES[sites.serving[0]]))
     check(sites, "orders", acknowledged)
+
+
+@pytest.mark.java
+@pytest.mark.long
+def test_java_producers_with_the_guides_settings_leave_a_silent_site(sites: Sites) -> None:
+    """With their defaults, most of them would retry the two lost leaders for five minutes."""
+    create_topics(sites, "spread", assignment=[[1, 4, 2, 5], [4, 1, 5, 2]])
+    producers = [JavaProducer(f"java-{it}", "spread", Login(sites.bootstrap), sites.dir, settings_of("Clients")) for it in range(3)]
+    for producer in producers:
+        producer.until_written_beyond({0: 0, 1: 0})
+    sites.network.between(SITES["site-a"], sites.network.hosts, {"cut": True})
+    for node in map(sites.node, SITES["site-a"]):
+        node.kill()
+    sites.serving = ["site-b"]
+    until("site-b leads everything", lambda: sites.leaders() <= set(SITES["site-b"]))
+    counts = [len(it.acknowledged) for it in producers]
+    until("every producer has resumed", lambda: all(len(it.acknowledged) > count for it, count in zip(producers, counts, strict=True)), 60)
+    for producer in producers:
+        producer.close()
+    assert sorted(it.value().decode() for it in records(sites, "spread")) == sorted(value for it in producers for value in it.acknowledged)
 
 
 def test_a_partition_without_a_replica_in_the_other_site_rejects_writes_and_says_why(sites: Sites) -> None:

@@ -2,6 +2,7 @@
 import itertools
 import subprocess
 import threading
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -41,10 +42,14 @@ class SequenceProducer:
 
 
 class JavaProducer(SequenceProducer):
+    def __init__(self, name: str, topic: str, login: Login, scratch: Path, settings: Mapping[str, str] | None = None) -> None:
+        self.settings = {"bootstrap.servers": login.bootstrap, "enable.idempotence": "true", "compression.type": "lz4", **(settings or {})}
+        super().__init__(name, topic, login, scratch)
+
     def _run(self) -> None:
         with java_properties(self.login) as properties, open(self.scratch / f"{self.name}.log", "w") as log:
             with open(properties, "a") as file:
-                file.write(f"bootstrap.servers={self.login.bootstrap}\nenable.idempotence=true\ncompression.type=lz4\n")
+                file.writelines(f"{key}={value}\n" for key, value in self.settings.items())
             command = [*places.java_program("SequenceProducer", "-Xmx128M"), self.name, self.topic, properties]
             jvm = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
             assert jvm.stdin and jvm.stdout

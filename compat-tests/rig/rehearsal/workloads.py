@@ -22,6 +22,7 @@ from ..soak_workloads import Record
 from ..streams import StreamsApp
 from ..wait import until
 from .checkers import Ack, LossWindow, Version, check_counts, check_log, check_schemas, word
+from .manual import Section
 
 LOG = logging.getLogger(__name__)
 PARTITIONS = 5
@@ -178,8 +179,8 @@ class WordCount:
 
     def start(self, connection: Connection) -> None:
         self.connection = connection
-        settings = {"commit.interval.ms": 500, "session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000, "request.timeout.ms": REQUEST_TIMEOUT_MS,
-                    "socket.connection.setup.timeout.ms": REQUEST_TIMEOUT_MS, "group.instance.id": "only", **connection.java}
+        settings = {"commit.interval.ms": 500, "session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000, "group.instance.id": "only",
+                    **Section("guides/data-centres", "Clients").settings("request.timeout.ms="), **connection.java}
         site = SimpleNamespace(bootstrap=connection.bootstrap, dir=self.scratch)
         self.app = StreamsApp(site, self.name, [self.source.topic], self.output, settings=settings).start()
 
