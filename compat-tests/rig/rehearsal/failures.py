@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from ..faults import lose_power
 from ..wait import until
 from .growth import create_topic, partitions
+from .health import REMOTE_METADATA_DOWN
 from .manual import Section
 from .team import IN_TRANSITION, Team
 
@@ -61,7 +62,7 @@ def replace_a_disk(team: Team) -> None:
 def without_rack(team: Team, rack: str, codes: set[str]) -> Iterator[None]:
     """The rack's machines have no power during the block, so they neither respond nor refuse a connection."""
     lost = [node for node in team.operator.brokers if node.properties["broker.rack"] == rack]
-    with team.health.failure(NODES_DOWN | codes):
+    with team.health.failure(NODES_DOWN | {REMOTE_METADATA_DOWN} | codes):
         with team.crashing(lost):
             for node in lost:
                 team.network.cut(node.machine, clients=True)

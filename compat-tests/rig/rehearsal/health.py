@@ -14,6 +14,8 @@ LOG = logging.getLogger(__name__)
 INTERVAL_SECONDS = 2
 # Stands for a command that returns no diagnosis at all.
 NO_RESPONSE = "NO_RESPONSE"
+# An upload has failed because a leader of the metadata topic was lost, and not because of the store.
+REMOTE_METADATA_DOWN = "REMOTE_STORAGE_FAILED __remote_log_metadata"
 # This code counts once for each error, as in `REQUESTS_REJECTED KAFKA_STORAGE_ERROR`. docs/reference/rejections.md has the duration.
 REJECTED, REJECTION_MEMORY_SECONDS = "REQUESTS_REJECTED", 300
 
@@ -53,6 +55,8 @@ class HealthWatch:
         if text := found.pop(REJECTED, None):
             errors = ", ".join(re.findall(r'"broker \d+: ([^"]+)"', text)).split(", ")
             found |= {f"{REJECTED} {it}": text for it in errors}
+        if "__remote_log_metadata is unavailable" in found.get("REMOTE_STORAGE_FAILED", ""):
+            found[REMOTE_METADATA_DOWN] = found.pop("REMOTE_STORAGE_FAILED")
         return found if found or (report["status"], done.returncode) == ("healthy", 0) else {"WRONG_STATUS": str(done)}
 
     def check(self) -> dict[str, str]:
