@@ -33,7 +33,7 @@ PYICEBERG = places.COMPAT / "pyiceberg-venv/bin/python"
 WORKER, SECURITY, SOURCE, JDBC_SINK, ICEBERG_SINK, FAILURES = (Section("guides/connect", title) for title in (
     "Start a worker", "On a secured cluster", "PostgreSQL to a topic", "A topic to PostgreSQL", "A topic to Iceberg", "When a task fails"))
 TOPIC = "shop.public.orders"
-GUIDE_URL = "http://127.0.0.1:8083"
+GUIDE_URL = "http://127.0.0.1:18083"
 PASSWORDS = {"POSTGRES_PASSWORD": "postgres-secret", "CONNECT_PASSWORD": "connect-secret"}
 
 
@@ -123,7 +123,7 @@ class Pipelines:
             for key in ("listeners", "advertised.listeners"):
                 node.properties[key] += f",USERS://{address}"
             node.write_config()
-        values = {"localhost:9092,localhost:9093,localhost:9094": ",".join(addresses), "8083": free_port(), "/opt/connect/plugins": PLUGINS}
+        values = {"localhost:9092,localhost:9093,localhost:9094": ",".join(addresses), "18083": free_port(), "/opt/connect/plugins": PLUGINS}
         self.worker = Worker(self.dir, DISTRIBUTED, WORKER.settings("bootstrap.servers=", values), PASSWORDS)
 
     def run(self, *command: str | Path) -> str:
