@@ -179,8 +179,9 @@ class WordCount:
 
     def start(self, connection: Connection) -> None:
         self.connection = connection
+        guide = Section("guides/data-centres", "Clients")
         settings = {"commit.interval.ms": 500, "session.timeout.ms": 10_000, "heartbeat.interval.ms": 1000, "group.instance.id": "only",
-                    **Section("guides/data-centres", "Clients").settings("request.timeout.ms="), **connection.java}
+                    **guide.settings("request.timeout.ms="), **guide.settings("admin."), **connection.java}
         site = SimpleNamespace(bootstrap=connection.bootstrap, dir=self.scratch)
         self.app = StreamsApp(site, self.name, [self.source.topic], self.output, settings=settings).start()
 
