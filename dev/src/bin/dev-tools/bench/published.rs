@@ -8,6 +8,8 @@ use crate::install::command;
 use crate::process::{quietly, root};
 
 pub(super) const PAGE: &str = "docs/performance.md";
+/// A build is named after the last commit that changed these, so that publishing one figure does not rename it for the next.
+const SOURCES: [&str; 5] = ["src", "crates", "Cargo.toml", "Cargo.lock", ".cargo"];
 
 /// Paths, each with its content.
 pub(super) type Files = Vec<(&'static str, String)>;
@@ -22,14 +24,18 @@ pub(super) fn is_custom(args: &Args) -> bool {
 
 /// Names the build and the hardware.
 pub(super) fn origin(site: &Site) -> io::Result<String> {
-    let build = quietly(command("git", &["describe", "--always", "--dirty"])).map_err(io::Error::other)?;
+    let git = |words: &[&str]| {
+        quietly(command("git", &[words, &["--"], &SOURCES].concat())).map_err(io::Error::other)
+    };
+    let commit = git(&["log", "-1", "--format=%h"])?;
+    let changes = if git(&["status", "--porcelain"])?.trim().is_empty() { "" } else { "-dirty" };
     let kafka =
         site.class_path.split(':').find_map(|jar| jar.rsplit_once("/kafka-clients-")?.1.strip_suffix(".jar"));
     let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     Ok(format!(
-        "Build {}{} on {} cores ({}).",
-        build.trim(),
+        "Build {}{changes}{} on {} cores ({}).",
+        commit.trim(),
         kafka.map(|version| format!(" against Kafka {version}")).unwrap_or_default(),
         std::thread::available_parallelism().map_or(1, usize::from),
         model.map_or("unknown CPU", |(_, model)| model),

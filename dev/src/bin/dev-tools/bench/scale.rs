@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, json};
 
 use super::broker::{Broker, Kind, Site, ottla_binary};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, require};
 use super::report::{self, Runs, number};
 use super::scenario::Metrics;
 use super::{Args, about, lock_machine};
@@ -100,6 +100,10 @@ fn measure(args: &Args, site: &Site, binary: &Path, count: u16) -> io::Result<Me
     for victim in (VOTERS..usize::from(count)).rev().take(KILLS) {
         let led = cluster.partitions()?.into_iter().filter(|it| it.leader_id.0 == victim as i32 + 1);
         let led: Vec<i32> = led.map(|it| it.partition_index).collect();
+        require(
+            !led.is_empty(),
+            &format!("broker {} leads no partition, so it has no failover", victim + 1),
+        )?;
         asked_moves += led.len() as i32;
         let killed = Instant::now();
         cluster.0[victim].kill()?;

@@ -375,8 +375,14 @@ fn run_plan(broker: &Broker, topic: &Topic, plan: &produce_load::Plan) -> io::Re
 /// `each`: connections, and how many requests each of them has in flight.
 fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) -> io::Result<Metrics> {
     let (broker, partitions) = (cx.start(&DELETE_PROMPTLY)?, cx.partitions(partitions));
-    let plan = warm_up_produce(cx, &broker, partitions, &[], LEAD_IN, cx.produce_plan(shape, each))?;
-    let done = run_plan(&broker, &broker.topic("bench", partitions, &[])?, &plan)?;
+    let (topic, plan) = (broker.topic("bench", partitions, &[])?, cx.produce_plan(shape, each));
+    let plan = if shape.batch_bytes == SINGLE.batch_bytes {
+        warm_up_with(cx, LEAD_IN, plan, |plan| run_plan(&broker, &topic, plan))?
+    } else {
+        warm_up_produce(cx, &broker, partitions, &[], LEAD_IN, plan)?
+    };
+    broker.sync_disk()?;
+    let done = run_plan(&broker, &topic, &plan)?;
     let mut metrics = produce_metrics(&done);
     metrics.memory(&broker)?;
     Ok(metrics)

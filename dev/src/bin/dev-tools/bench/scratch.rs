@@ -1,4 +1,6 @@
 //! Topics that exist for one round of a load, so that its data neither fills the disk nor is written back during a later window.
+//!
+//! A load of small records keeps its topic instead. A deletion empties ottla's journal up to 30 s later, which stalls its commits.
 
 use std::io;
 use std::net::SocketAddr;
@@ -60,6 +62,11 @@ impl ScratchTopics {
 }
 
 impl Broker {
+    /// Writes out the dirty pages of the broker's file system, so that their write-back does not count against the next window.
+    pub(super) fn sync_disk(&self) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(std::fs::File::open(self.data())?)?)
+    }
+
     /// [`ScratchTopics::with`] on a single node.
     pub(super) fn with_scratch_topic<T>(
         &self,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::measure::Usage;
-use super::report::Spread;
+use super::report::{Spread, number};
 use super::scenario::Metrics;
 
 /// The last span of rounds is compared with the span before it.
@@ -71,6 +71,11 @@ impl WarmUp {
         self.fixed.unwrap_or(WITHOUT_KAFKA)
     }
 
+    /// The most that one warm-up takes.
+    pub(super) fn longest(&self) -> Duration {
+        self.fixed.unwrap_or(Duration::from_secs_f64(MAX_S))
+    }
+
     /// Warms the broker up with `load`, which runs for about the time that it is given, or makes one pass over its data.
     pub(super) fn run(&self, load: impl FnMut(Duration) -> io::Result<Round>) -> io::Result<()> {
         self.run_before(Duration::ZERO, load).map(drop)
@@ -101,7 +106,12 @@ impl WarmUp {
             }
         };
         let verdict = if outcome.is_flat { "flat" } else { "NOT FLAT" };
-        println!("warm-up: {verdict} after {:.0} s of load in {} rounds", outcome.seconds, rounds.len());
+        let rates: Vec<_> = rounds.iter().map(|it| number(it.work / it.seconds)).collect();
+        println!(
+            "warm-up: {verdict} after {:.0} s of load, at the rates {}",
+            outcome.seconds,
+            rates.join(" ")
+        );
         self.outcomes.lock().push(outcome);
         Ok(lead_in)
     }

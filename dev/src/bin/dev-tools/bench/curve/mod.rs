@@ -24,9 +24,10 @@ const PARTITIONS: [i32; 2] = [16, 100];
 const FIRST_RATES: [u32; 4] = [1000, 5000, 12_500, 25_000];
 /// The default `log.flush.offset.checkpoint.interval.ms`, in which the journal has two checkpoints.
 const WINDOW: Duration = Duration::from_mins(1);
-/// The load runs for this long before each window.
-const LEAD_IN: Duration = Duration::from_secs(1);
-/// The records per second of Kafka's warm-up. Because of the linger, higher rates have hardly more requests.
+/// The load runs for this long before each window. Meanwhile ottla's journal grows again, which the deletion of the last topic has emptied.
+const LEAD_IN: Duration = Duration::from_secs(3);
+const QUICK_WINDOW: Duration = Duration::from_secs(1);
+/// The records per second of the warm-up. Because of the linger, higher rates have hardly more requests.
 const WARM_UP_RATE: u32 = 25_000;
 /// How often the interval is halved in which p99 passes its limit.
 const BISECTIONS: usize = 3;
@@ -39,7 +40,7 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
     let json = args.json.clone().unwrap_or_else(|| target().join("curve.json"));
     let with_kafka = args.against.is_empty() || args.kinds().contains(&Kind::Kafka);
     let site = args.site(with_kafka)?;
-    let window = args.seconds.map_or(if args.quick { LEAD_IN } else { WINDOW }, Duration::from_secs_f64);
+    let window = args.seconds.map_or(if args.quick { QUICK_WINDOW } else { WINDOW }, Duration::from_secs_f64);
     let origin = match published::origin(&site) {
         // A quick run publishes nothing, so it also works outside a Git checkout.
         Err(_) if args.quick => "Build unknown.".to_owned(),
@@ -59,14 +60,14 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
     let rates_max = if args.quick { 2 } else { usize::MAX };
     for turn in 0..args.runs {
         for series in Series::ALL {
-            let Some((kind, broker)) = brokers.iter().find(|(kind, _)| *kind == series.kind()) else {
+            let Some((_, broker)) = brokers.iter().find(|(kind, _)| *kind == series.kind()) else {
                 continue;
             };
             let run = Run { series, broker, value_bytes: record_bytes.map_or(VALUE_BYTES, usize::from) };
-            if *kind == Kind::Kafka && turn == 0 {
+            if turn == 0 {
                 run.warm_up(&warm_up)?;
                 results.about =
-                    format!("{about} Kafka had {}.", warm_up::summary(args.warmup(), &warm_up.outcomes()));
+                    format!("{about} Each had {}.", warm_up::summary(args.warmup(), &warm_up.outcomes()));
             }
             for partitions in args.overrides.partitions.map_or(PARTITIONS.to_vec(), |it| vec![it]) {
                 results.curves.push(run.curve(partitions, window, rates_max)?);
@@ -76,17 +77,16 @@ pub(super) fn measure(args: &Args) -> io::Result<bool> {
         }
     }
     println!("\n{}\n{}\n{}", results.table(), results.about, results.client_load());
-    let is_complete = with_kafka
-        && args.overrides.partitions.is_none()
-        && record_bytes.is_none()
-        && results.curves.iter().all(|it| it.saturated_at.is_some());
+    let is_saturated = results.curves.iter().all(|it| it.saturated_at.is_some());
+    let is_complete =
+        is_saturated && with_kafka && args.overrides.partitions.is_none() && record_bytes.is_none();
     if args.quick || !is_complete || args.dir.is_some() || published::is_custom(args) {
         println!(
             "Nothing was published: that takes all curves up to saturation, of this checkout's release build with the default settings \
              and directory. The results are in {}, and their plot is beside it.",
             json.display()
         );
-        return Ok(true);
+        return Ok(is_saturated || args.quick);
     }
     std::fs::write(root().join(RESULTS), results.json()?)?;
     published::write(generated()?)
@@ -122,7 +122,8 @@ impl Run<'_> {
     fn warm_up(&self, warm_up: &WarmUp) -> io::Result<()> {
         let configs = self.series.topic_configs();
         warm_up.run(|window| {
-            fixed_rate::round(self.broker, PARTITIONS[0], configs, self.plan(WARM_UP_RATE, window))
+            let round = |topic: &_| fixed_rate::round(self.broker, topic, self.plan(WARM_UP_RATE, window));
+            self.broker.with_scratch_topic(PARTITIONS[0], configs, round)
         })
     }
 
@@ -144,7 +145,7 @@ impl Run<'_> {
             let needed = plan.stored_bytes();
             if needed > disk::free_bytes(&self.broker.data())? {
                 println!(
-                    "The curve ends before saturation: {rate} records/s need {:.1} GB of disk space",
+                    "The curve ends before saturation: {rate} records/s need {:.1} GB of disk space. Lower --seconds",
                     needed / 1e9
                 );
                 break;
@@ -174,7 +175,7 @@ impl Run<'_> {
     fn step(&self, partitions: i32, plan: Plan) -> io::Result<Option<Metrics>> {
         let metrics = self.broker.with_scratch_topic(partitions, self.series.topic_configs(), |topic| {
             // Otherwise the write-back of the new topic, or of a build, would count against this step.
-            rustix::fs::syncfs(std::fs::File::open(self.broker.data())?)?;
+            self.broker.sync_disk()?;
             fixed_rate::measure(self.broker, topic, plan)
         })?;
         let line = metrics.as_ref().map_or("saturated".to_owned(), |it| report::run_line(&FIXED_RATE, it));

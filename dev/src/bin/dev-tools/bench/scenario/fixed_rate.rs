@@ -20,8 +20,11 @@ pub(in crate::bench) const FIXED_RATE: Scenario = Scenario {
 
 fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let (broker, partitions) = (start(cx)?, cx.partitions(16));
-    let plan = warm_up(cx, &broker, partitions, plan(cx, 50_000, VALUE_BYTES))?;
-    measure(&broker, &broker.topic("bench", partitions, &[])?, plan)?
+    let plan = plan(cx, 50_000, VALUE_BYTES);
+    let warmup = cx.warmup.run_before(plan.warmup, |window| {
+        broker.with_scratch_topic(partitions, &[], |topic| round(&broker, topic, Plan { window, ..plan }))
+    })?;
+    measure(&broker, &broker.topic("bench", partitions, &[])?, Plan { warmup, ..plan })?
         .ok_or_else(|| io::Error::other(format!("saturated at {} records/s", plan.rate)))
 }
 
@@ -35,24 +38,9 @@ pub(super) fn plan(cx: &Cx<'_>, rate: usize, value_bytes: usize) -> Plan {
     Plan { rate: cx.rate(rate) as u32, value_bytes, warmup: LEAD_IN, window: cx.window(60) }
 }
 
-/// Returns the plan with the lead-in that remains.
-pub(super) fn warm_up(cx: &Cx<'_>, broker: &Broker, partitions: i32, plan: Plan) -> io::Result<Plan> {
-    let warmup = cx
-        .warmup
-        .run_before(plan.warmup, |window| round(broker, partitions, &[], Plan { window, ..plan }))?;
-    Ok(Plan { warmup, ..plan })
-}
-
 /// One round of a warm-up. Saturation is no error here, because a cold JVM may not sustain the rate.
-pub(in crate::bench) fn round(
-    broker: &Broker,
-    partitions: i32,
-    configs: &[(&str, &str)],
-    plan: Plan,
-) -> io::Result<Round> {
-    let plan = Plan { warmup: Duration::ZERO, ..plan };
-    let outcome =
-        broker.with_scratch_topic(partitions, configs, |topic| fixed_rate::run(broker, topic, plan))?;
+pub(in crate::bench) fn round(broker: &Broker, topic: &Topic, plan: Plan) -> io::Result<Round> {
+    let outcome = fixed_rate::run(broker, topic, Plan { warmup: Duration::ZERO, ..plan })?;
     Ok(Round::of(outcome.checked_records as u64, &outcome.usage))
 }
 

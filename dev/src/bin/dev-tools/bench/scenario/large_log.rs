@@ -1,6 +1,5 @@
 //! Whether the size of a log costs speed: the same loads run on one topic while it is empty, and after it has been filled.
 
-use std::fs::File;
 use std::io;
 use std::time::Duration;
 
@@ -32,7 +31,8 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let sample_bytes = (log_bytes as f64 * SAMPLE_SHARE) as u64;
     let plan = fixed_rate::plan(cx, RECORDS_PER_SECOND, VALUE_BYTES);
     // The second sample is the reserve for indexes and ottla's journal.
-    let needed = (log_bytes + 2 * sample_bytes) as f64 + 2.0 * plan.stored_bytes();
+    let paced_bytes = 2.0 * plan.stored_bytes() + Plan { window: cx.warmup.longest(), ..plan }.stored_bytes();
+    let needed = (log_bytes + 2 * sample_bytes) as f64 + paced_bytes;
     std::fs::create_dir_all(&cx.site.dir)?;
     let (dir, free) = (cx.site.dir.display(), disk::free_bytes(&cx.site.dir)?);
     let problem = format!(
@@ -46,7 +46,11 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let broker = &cluster.0[0];
     let batches = cx.produce_plan(BATCHES, PRODUCERS);
     warm_up_produce(cx, broker, partitions, &[], Duration::ZERO, batches)?;
-    let plan = fixed_rate::warm_up(cx, broker, partitions, plan)?;
+    let warm = broker.topic("warm-up", partitions, &[])?;
+    let warmup = cx
+        .warmup
+        .run_before(plan.warmup, |window| fixed_rate::round(broker, &warm, Plan { window, ..plan }))?;
+    let plan = Plan { warmup, ..plan };
     let topic = broker.topic(TOPIC, partitions, &[])?;
     let measure = || measure(broker, &topic, plan, sample_bytes);
 
@@ -97,9 +101,8 @@ impl Sample {
 
 /// Each load begins without dirty pages. Otherwise the write-back of the fill would count as a cost of the log's size.
 fn measure(broker: &Broker, topic: &Topic, plan: Plan, bytes: u64) -> io::Result<Sample> {
-    let dir = File::open(broker.data())?;
-    rustix::fs::syncfs(&dir)?;
+    broker.sync_disk()?;
     let paced = fixed_rate_load::run(broker, topic, plan)?;
-    rustix::fs::syncfs(&dir)?;
+    broker.sync_disk()?;
     Ok(Sample { paced, batches: load(broker, topic, BATCHES, PRODUCERS, Until::Bytes(bytes))? })
 }

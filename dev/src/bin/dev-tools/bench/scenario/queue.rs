@@ -16,7 +16,6 @@ use crate::bench::load::produce::Until;
 use crate::bench::load::queue::Queue;
 use crate::bench::load::sleep_until;
 use crate::bench::measure::{Histogram, Window};
-use crate::bench::scratch::DELETE_PROMPTLY;
 use crate::bench::warm_up::{LEAD_IN, Round};
 
 /// The Java producer's `batch.size`.
@@ -114,21 +113,23 @@ impl Backlog<'_> {
 }
 
 fn rate_and_latency(cx: &Cx<'_>, workers: i32) -> io::Result<Metrics> {
-    let broker = cx.start(&DELETE_PROMPTLY)?;
+    let broker = cx.start(&[])?;
     let mut backlog = Backlog::create(cx, &broker, 1.0, Duration::ZERO)?;
     backlog.warm_up(cx, workers)?;
     let window = Window::begin(broker.pid());
     let [records, _, seconds] = backlog.drain(workers, None, cx.window(10))?;
     let usage = window.end();
     let partitions = cx.partitions(PARTITIONS);
+    let mut rounds = 0;
     let lead_in = cx.warmup.run_before(LEAD_IN, |duration| {
-        broker.with_scratch_topic(partitions, &[], |topic| {
-            let window = Window::begin(broker.pid());
-            let jobs = latency(cx, &broker, topic, workers, Duration::ZERO, duration)?.count();
-            // The workers' start and their last fetch are not part of the load.
-            Ok(Round { seconds: duration.as_secs_f64(), ..Round::of(jobs, &window.end()) })
-        })
+        rounds += 1;
+        let topic = broker.topic(&format!("warm-up-{rounds}"), partitions, &[])?;
+        let window = Window::begin(broker.pid());
+        let jobs = latency(cx, &broker, &topic, workers, Duration::ZERO, duration)?.count();
+        // The workers' start and their last fetch are not part of the load.
+        Ok(Round { seconds: duration.as_secs_f64(), ..Round::of(jobs, &window.end()) })
     })?;
+    broker.sync_disk()?;
     let latency =
         latency(cx, &broker, &broker.topic("jobs", partitions, &[])?, workers, lead_in, cx.window(10))?;
     let mut metrics = Metrics::default();

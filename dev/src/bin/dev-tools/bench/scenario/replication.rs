@@ -56,9 +56,15 @@ fn run(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Metrics> {
     let cluster = start_nodes(cx)?;
     let create = |name: &str| cluster.create_only_topic(name, cx.partitions(PARTITIONS));
     let load = |topic: &Topic, plan: &produce::Plan| produce::run(&cluster.nodes()?, topic, plan);
-    let plan = warm_up_with(cx, LEAD_IN, cx.produce_plan(shape, each), |plan| {
-        ScratchTopics::on(&cluster.0).with(create, |topic| load(topic, plan))
-    })?;
-    let done = load(&create(TOPIC)?, &plan)?;
+    let plan = cx.produce_plan(shape, each);
+    let (plan, topic) = if shape.batch_bytes == SINGLE.batch_bytes {
+        let topic = create(TOPIC)?;
+        (warm_up_with(cx, LEAD_IN, plan, |plan| load(&topic, plan))?, topic)
+    } else {
+        let round = |plan: &_| ScratchTopics::on(&cluster.0).with(create, |topic| load(topic, plan));
+        (warm_up_with(cx, LEAD_IN, plan, round)?, create(TOPIC)?)
+    };
+    cluster.0[0].sync_disk()?;
+    let done = load(&topic, &plan)?;
     finish(&cluster, produce_metrics(&done))
 }
