@@ -10,6 +10,7 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -106,9 +107,24 @@ def test_an_override_that_has_no_effect_is_reported(tmp_path):
     assert other.returncode == 0 and other.stderr.count("Ignoring --override num.partitions: ") == 3, other
 
 
+def test_a_new_cluster_writes_nothing_when_a_port_is_in_use(tmp_path):
+    port = free_port(6)
+    with socket.create_server(("127.0.0.1", port + 4)):
+        done = dev_cluster(tmp_path, port, *NO_HTTP)
+    assert done.returncode == 1 and f"Port {port + 4} is in use" in done.stderr and "--port" in done.stderr, done
+    assert not done.stdout and not list(tmp_path.iterdir())
+
+
+def test_the_connect_guide_uses_no_port_of_the_cluster(tmp_path):
+    [worker] = re.findall(r"^listeners=http://\S+(:\d+)$", (places.PACKAGE / "docs/guides/connect.md").read_text(), re.MULTILINE)
+    files = dev_cluster(tmp_path, 9092, "--prepare").stdout.split()
+    assert len(files) == 3 and not any(worker in Path(it).read_text() for it in files)
+
+
 @pytest.mark.long
 def test_the_command_fails_when_one_port_is_in_use(tmp_path):
     port = free_port(6)
+    assert dev_cluster(tmp_path, port, "--prepare", *NO_HTTP).returncode == 0
     with socket.create_server(("127.0.0.1", port + 3)):
         done = dev_cluster(tmp_path, port, *NO_HTTP)
     assert done.returncode == 1 and f"Node 1 cannot listen on CONTROLLER://127.0.0.1:{port + 3}" in done.stderr, done

@@ -12,6 +12,7 @@ use clap::Args;
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ use tokio::task::JoinSet;
 use super::local_cluster::process::{send_signal, start_command};
 use super::local_cluster::secure::Credentials;
 use super::local_cluster::{NODES_MAX, Topology, props};
-use super::start::{CHANGE_LISTENERS, CONSOLE_LINE, REGISTRY_LINE, REST_LINE};
+use super::start::{CHANGE_LISTENERS, CONSOLE_LINE, REGISTRY_LINE, REST_LINE, first_in_use};
 use super::{CliError, Environment, overrides, read_config, say};
 use crate::schema::message_text;
 use crate::config::{Props, file, rest, schema_registry};
@@ -91,11 +92,23 @@ pub(super) fn run(env: &Env, args: &DevClusterArgs) -> Result<ExitCode, CliError
         return Ok(ExitCode::SUCCESS);
     }
     let cluster_id = cluster_id(env, &members)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|e| CliError::Other(format!("cannot start: {e}")))?;
-    runtime.block_on(supervise(&members, &cluster_id, args))
+    runtime()?.block_on(supervise(&members, &cluster_id, args))
+}
+
+fn runtime() -> Result<Runtime, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|e| CliError::Other(format!("cannot start: {e}")))
+}
+
+/// Runs before a new cluster's files record its ports, so that another `--port` is all that the user needs.
+fn check_ports(env: &Env, args: &DevClusterArgs) -> Result<(), CliError> {
+    let Topology { broker_ports, controller_ports, .. } = topology(args);
+    match runtime()?.block_on(first_in_use(env, "127.0.0.1", &[broker_ports, controller_ports].concat())) {
+        Some(port) => Err(CliError::Other(format!(
+            "Port {port} is in use. Stop the process that uses it, or pass another --port"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Writes the files of the nodes that have none.
@@ -126,6 +139,9 @@ fn prepare(env: &Env, args: &DevClusterArgs) -> Result<Vec<Member>, CliError> {
             "Invalid value {} for option --data-dir: use a UTF-8 path without commas",
             absolute.display()
         )));
+    }
+    if is_new && !args.prepare && !overrides(&args.overrides)?.contains_key("listeners") {
+        check_ports(env, args)?;
     }
     env.disk.create_dir_all(dir).map_err(|e| DirectoryError::io("Cannot create", dir, e))?;
     let credentials = Credentials::in_dir(dir);

@@ -18,7 +18,7 @@ pub use ottla_setup::cli::start::{StartArgs, prepare};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-pub(super) use self::ports::CHANGE_LISTENERS;
+pub(super) use self::ports::{CHANGE_LISTENERS, first_in_use};
 use super::docker_addresses::{self, ConsoleLocation};
 use super::format::java_date;
 use super::runtime::build_runtime;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::StartArgs;
 use crate::cli::{CliError, overrides};
+use crate::config::BrokerConfig;
 use crate::config::directories::DirectoryError;
-use crate::config::{BrokerConfig, Endpoint};
 use crate::env::Env;
 use crate::node::NodeError;
 
@@ -40,7 +40,8 @@ pub(super) async fn wait_until_free(
 ) -> Result<(), CliError> {
     let deadline = development_port.map(|_| Instant::now() + DEVELOPMENT_WAIT);
     for endpoint in config.listeners.iter().filter(|endpoint| endpoint.port != 0) {
-        let Some(source) = lasting_conflict(env, endpoint, deadline).await else { continue };
+        let host = endpoint.host.as_deref().unwrap_or_default();
+        let Some(source) = lasting_conflict(env, host, endpoint.port, deadline).await else { continue };
         let advice = match development_port {
             Some(port) if port == endpoint.port => format!("pass --port {}", free_port(env, port).await),
             Some(port) => format!(
@@ -56,9 +57,19 @@ pub(super) async fn wait_until_free(
     Ok(())
 }
 
-/// The error of binding `endpoint`, if it is still in use at `deadline`, or without one at the end of the usual wait.
-async fn lasting_conflict(env: &Env, endpoint: &Endpoint, deadline: Option<Instant>) -> Option<io::Error> {
-    let (host, port) = (endpoint.host.as_deref().unwrap_or_default(), endpoint.port);
+/// The first of a development cluster's `ports` that is still in use after the brief wait.
+pub(in crate::cli) async fn first_in_use(env: &Env, host: &str, ports: &[u16]) -> Option<u16> {
+    let deadline = Instant::now() + DEVELOPMENT_WAIT;
+    for port in ports {
+        if lasting_conflict(env, host, *port, Some(deadline)).await.is_some() {
+            return Some(*port);
+        }
+    }
+    None
+}
+
+/// The error of binding the port, if it is still in use at `deadline`, or without one at the end of the usual wait.
+async fn lasting_conflict(env: &Env, host: &str, port: u16, deadline: Option<Instant>) -> Option<io::Error> {
     let is_conflict = |error: &io::Error| error.kind() == ErrorKind::AddrInUse;
     loop {
         let error = env.net.listen_at_once(host, port).await.err().filter(is_conflict)?;
