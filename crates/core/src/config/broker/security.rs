@@ -6,7 +6,7 @@ const KERBEROS: &str = "MIT Kerberos obtains and renews tickets from the keytab"
 const JAVA_TLS: &str = "it configures the JVM's security providers";
 /// The reason of the keys that [`super::security_check`] restricts to Kafka's built-in behaviour.
 pub(super) const PLUGIN: &str =
-    "Java plug-ins cannot be loaded, and a node with TLS, SASL or an authorizer does not start with one";
+    "Java plug-ins cannot be loaded, and a node with TLS, SASL or an authorizer does not start with one whose behaviour is not built in";
 
 properties! {
     /// TLS, SASL, authorization, delegation tokens.
