@@ -13,7 +13,8 @@ use crate::admin::record::conversion::RecordPart;
 
 const NO_REGISTRY: &str = "this binary was built without the schema-registry feature";
 
-pub(super) type SchemaRef = Infallible;
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SchemaRef(Infallible);
 
 #[derive(Default)]
 pub(super) struct SchemaCache {}
@@ -58,5 +59,5 @@ pub(super) async fn load(
     schema: SchemaRef,
     _: RecordPart,
 ) -> Result<Encoding, RestError> {
-    match schema {}
+    match schema.0 {}
 }
