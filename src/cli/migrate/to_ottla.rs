@@ -11,6 +11,7 @@ use super::report::{Report, some_names};
 use crate::cli::start::advertise_own_name;
 use crate::cli::warnings;
 use crate::config::broker::{NOT_DYNAMIC_YET, security_check};
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::config::schema_validation::SchemaValidation;
 use crate::config::{ConfigError, Layers, LogDirectory, Setup, group, topic};
 use crate::env::Env;
@@ -166,7 +167,7 @@ fn check_schema_validation(image: &MetadataImage, report: &mut Report) {
     let topics = image.configs().iter().map(|it| it.0).filter(|it| it.kind == ResourceType::Topic);
     let validated = topics.filter(|it| SchemaValidation::of(&it.name, &image.configs().props(it)).is_some());
     let names: Vec<String> = validated.map(|it| it.name.to_string()).collect();
-    if !names.is_empty() && image.topics().get("_schemas").is_none() {
+    if !names.is_empty() && image.topics().get(SCHEMAS_TOPIC).is_none() {
         let message = format!(
             "This cluster has no topic _schemas, so records for {} will fail schema validation. Turn it off until you have imported the schemas.",
             some_names(&names)

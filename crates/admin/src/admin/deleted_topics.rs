@@ -2,6 +2,7 @@
 
 use super::items::Partition;
 use super::{AdminClient, AdminError, KafkaError, Target, topics, transactions};
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::schema::messages::list_deleted_topics::ListDeletedTopicsRequest;
 use crate::schema::messages::restore_topic::{
     RETENTION_UNCHANGED, RestoreTopicRequest, RestoreTopicResponse,
@@ -114,7 +115,7 @@ pub async fn restore_notes(client: &AdminClient, topic: &RestoredTopic) -> Vec<S
         "The groups' committed offsets were deleted with the topic. Consumers start at auto.offset.reset unless you reset their offsets"
             .to_owned(),
     ];
-    if topic.old_name == "_schemas" && topic.name != topic.old_name {
+    if topic.old_name == SCHEMAS_TOPIC && topic.name != topic.old_name {
         notes.push(format!(
             "The schema registry reads only _schemas, so it does not serve the schemas in {}. If _schemas does not exist, the \
              registry is empty and starts again at id 1, and stored records can be decoded with the wrong schemas",

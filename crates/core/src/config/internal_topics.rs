@@ -15,6 +15,8 @@ pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 pub const INTERNAL_TOPICS: [&str; 4] =
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, REMOTE_LOG_METADATA];
+/// The schema registry's topic. As with Confluent's registry, clients see it as an ordinary topic.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 #[derive(Clone, Copy)]
 enum Required {

@@ -14,6 +14,7 @@ use crate::admin::leaders::missing_topic;
 use crate::admin::record::{NewRecord, StoredRecord};
 use crate::admin::requests::ListedTopic;
 use crate::admin::{AdminClient, AdminError, group_offsets};
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 
 /// The search for a topic's groups only serves a warning.
 const GROUP_SEARCH_TIME: Duration = Duration::from_secs(10);
@@ -56,7 +57,7 @@ pub(super) async fn describe(
 ) -> Result<ListedTopic, AdminError> {
     let topic = reader::find_topic(client, name).await.map_err(needing("Describe", name))?;
     let topic = topic.ok_or_else(|| missing_topic(name))?;
-    if topic.is_internal || name.starts_with("__") || name == "_schemas" || own_topics.contains(&name) {
+    if topic.is_internal || name.starts_with("__") || name == SCHEMAS_TOPIC || own_topics.contains(&name) {
         let why =
             format!("Topic {name} is internal, or belongs to this replay, so no letter is replayed to it");
         return Err(AdminError::Other(why));

@@ -20,9 +20,8 @@ use serde::{Serialize, Serializer};
 use super::format::{Manifest, TopicPoint};
 use super::{BackupError, BackupStore, Selection};
 use crate::admin::AdminClient;
+pub use crate::config::internal_topics::SCHEMAS_TOPIC as TOPIC;
 use crate::types::{ErrorCode, Offset};
-
-pub const TOPIC: &str = "_schemas";
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "action", rename_all = "snake_case")]

@@ -11,13 +11,12 @@ use super::led_partition::{LedPartition, LedState, Route};
 use super::limits::CommitWindow;
 use super::mirror_copy::MirrorCopy;
 use super::tombstones::{GapCheck, RETENTION_MIN_MS, has_gap};
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::replica::{MirrorLogError, Partition};
 use crate::schema::mirror::{Failure, FailureCause, TopicChange};
 use crate::types::{ErrorCode, LeaderEpoch, Ms, Offset};
 use crate::wire::batch::batches;
 
-/// A build without the schema registry mirrors this topic too.
-const SCHEMAS_TOPIC: &str = "_schemas";
 /// How long a cause must persist before the topic fails.
 const PATIENCE_MS: Ms = 2_000;
 /// The same for a source leader whose epoch is below that of the copied records, and which is probably about to be fenced.

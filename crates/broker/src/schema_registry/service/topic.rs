@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use super::SchemaRegistry;
 use super::cluster::{RegistryCluster, SchemasLeader};
+pub use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::controller::command::{Command, NewTopic, Reply};
 use crate::metadata::ConfigResource;
 use crate::replica::Partition;
 use crate::schema_registry::state::{RECORD_BYTES_MAX, RegistryError};
 use crate::types::ErrorCode;
 
-pub const SCHEMAS_TOPIC: &str = "_schemas";
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(4);
 /// 100 years. The largest value would overflow Kafka's delete horizon after a migration.
 const DELETE_RETENTION_MS: i64 = 3_153_600_000_000;

@@ -3,7 +3,9 @@
 use super::super::command::ApiError;
 use super::Facts;
 use crate::config::Props;
-use crate::config::internal_topics::{self, INTERNAL_TOPICS, REMOTE_LOG_METADATA, TRANSACTION_STATE};
+use crate::config::internal_topics::{
+    self, INTERNAL_TOPICS, REMOTE_LOG_METADATA, SCHEMAS_TOPIC, TRANSACTION_STATE,
+};
 use crate::metadata::{ConfigResource, ResourceType};
 use crate::types::ErrorCode;
 
@@ -66,7 +68,7 @@ pub(super) fn check_new_partitions(facts: &Facts<'_>, topic: &str) -> Result<(),
 fn is_protected_schemas_topic(facts: &Facts<'_>, topic: &str) -> bool {
     let protection =
         facts.image.configs().of(&ConfigResource::topic(topic)).get("deletion.protection.enable");
-    topic == "_schemas" && protection.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    topic == SCHEMAS_TOPIC && protection.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
 }
 
 fn check_unused(facts: &Facts<'_>, topic: &str, code: ErrorCode, action: &str) -> Result<(), ApiError> {

@@ -10,6 +10,7 @@ use std::fmt;
 
 use self::pattern::NamePattern;
 use super::broker::topic_policy::TOPIC_POLICY_KEYS;
+use super::internal_topics::SCHEMAS_TOPIC;
 use super::layers::text_of;
 use super::property::{ConfigError, Kind, Value, one_line, split_list};
 use super::values::Values;
@@ -59,7 +60,7 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
 
 /// True for the topics that the cluster creates for itself. No rule applies to them, and their partitions do not count.
 pub fn is_internal(name: &str) -> bool {
-    is_internal_topic(name) || name == "_schemas"
+    is_internal_topic(name) || name == SCHEMAS_TOPIC
 }
 
 /// True for the names of Kafka Streams' repartition topics, including those of foreign-key joins.

@@ -10,6 +10,7 @@ use super::settings::Settings;
 use super::site::{OffsetQuery, Site};
 use super::topics::TopicPair;
 use crate::admin::AdminError;
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::schema::mirror::MirrorOptions;
 use crate::types::{Ms, Offset, TopicPartition};
 
@@ -33,7 +34,7 @@ impl Subject<'_> {
         let local = self.settings[1];
         let retention_ms = local.limit("retention.ms").filter(|_| local.has_policy("delete"));
         // A state is wrong without its old records.
-        let is_state = self.settings[0].has_policy("compact") || &*self.partition.topic == "_schemas";
+        let is_state = self.settings[0].has_policy("compact") || &*self.partition.topic == SCHEMAS_TOPIC;
         let start_at = options.start_at.filter(|_| !is_state);
         start_at.max(retention_ms.map(|ms| now.saturating_sub(ms) + CLOCK_SKEW_MS))
     }

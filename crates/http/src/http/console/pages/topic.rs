@@ -14,12 +14,13 @@ use crate::admin::items::{Partition, PartitionResults};
 use crate::admin::partition_states::leader_sizes;
 use crate::admin::topics::{self, EARLIEST, LATEST, PartitionState, Topic};
 use crate::admin::{AdminError, KafkaError, configs};
+use crate::config::internal_topics::SCHEMAS_TOPIC;
 use crate::types::{CollectBTree, ErrorCode};
 
 /// Metadata does not flag the schema registry's topic as internal, because to Kafka it is an ordinary one. An outside registry uses
 /// the same name, so this does not depend on the `schema-registry` feature.
 pub(super) fn is_internal(topic: &Topic) -> bool {
-    topic.is_internal || topic.name == "_schemas"
+    topic.is_internal || topic.name == SCHEMAS_TOPIC
 }
 
 /// The topic that the request names.
