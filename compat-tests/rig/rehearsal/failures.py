@@ -33,6 +33,8 @@ def fill_a_disk(team: Team) -> None:
             team.apps.until_progress()
             assert str(node.data) in operator.run(runbook.line("cluster log-dirs"))
             assert topic in operator.attempt(runbook.line("explain topic", {"orders": topic})).stdout
+            # A backup that has not copied these records yet would report them as lost.
+            team.until_backed_up(points=2)
             operator.confirm(runbook.line("delete-records", {"orders": topic, "7d": "0s"}))
         team.apps.until_progress()
         node.disks[0].empty()
