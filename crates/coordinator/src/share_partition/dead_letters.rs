@@ -78,21 +78,32 @@ pub enum DeadLetterError {
     #[error("{0}")]
     Config(String),
     /// The queue does not take them.
-    #[error("cannot write to the dead-letter queue {topic}: {cause}")]
-    Write {
-        /// The dead-letter topic.
-        topic: String,
-        /// The error code, and the broker's reason if it gives one.
-        cause: String,
-    },
+    #[error("cannot write to the dead-letter queue: {0}")]
+    Write(ErrorCode),
 }
 
-impl DeadLetterError {
-    fn write(topic: &str, error: AppendError) -> DeadLetterError {
+/// A [`DeadLetterError`] with the details that an operator needs.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LetterFailure {
+    #[error("{0}")]
+    Config(String),
+    #[error("cannot write to the dead-letter queue {topic}: {code}{reason}")]
+    Write { topic: String, code: ErrorCode, reason: String },
+}
+
+impl LetterFailure {
+    fn write(topic: &str, error: AppendError) -> LetterFailure {
         // The message of a batch only says that some of its records are invalid.
         let reason = error.records.into_iter().find_map(|(_, reason)| reason).or(error.message);
         let reason = reason.map_or_else(String::new, |it| format!(" ({it})"));
-        DeadLetterError::Write { topic: topic.to_owned(), cause: format!("{}{reason}", error.code) }
+        LetterFailure::Write { topic: topic.to_owned(), code: error.code, reason }
+    }
+
+    fn without_details(self) -> DeadLetterError {
+        match self {
+            LetterFailure::Config(why) => DeadLetterError::Config(why),
+            LetterFailure::Write { code, .. } => DeadLetterError::Write(code),
+        }
     }
 }
 
@@ -110,7 +121,8 @@ impl DeadLetters {
         settings: &GroupSettings,
         letter: &DeadLetter,
     ) -> Result<Offset, DeadLetterError> {
-        self.write_all(key, partition, settings, std::slice::from_ref(letter)).await
+        let written = self.write_all(key, partition, settings, std::slice::from_ref(letter)).await;
+        written.map_err(LetterFailure::without_details)
     }
 
     /// [`DeadLetters::write`] for several ranges, which ascend.
@@ -120,10 +132,10 @@ impl DeadLetters {
         partition: &Arc<Partition>,
         settings: &GroupSettings,
         letters: &[DeadLetter],
-    ) -> Result<Offset, DeadLetterError> {
+    ) -> Result<Offset, LetterFailure> {
         let queue = settings.dead_letter_topic.as_ref();
         let queue =
-            queue.ok_or_else(|| DeadLetterError::Config("the group has no dead-letter queue".to_owned()))?;
+            queue.ok_or_else(|| LetterFailure::Config("the group has no dead-letter queue".to_owned()))?;
         let queue_topic = self.queue(queue).await?;
         let source = letter::From { topic: partition.topic(), partition: key.partition, group: &key.group };
         let bytes_max = usize::try_from(self.config_of(queue).max_message_bytes).unwrap_or(0);
@@ -137,7 +149,7 @@ impl DeadLetters {
         let now = self.clock.now();
         let (batch, done) = letter::batch(&source, letters, (first, last), copy, bytes_max, now);
         let written = self.append(&queue_topic, key.partition, &Bytes::from(batch)).await;
-        written.map(|()| done).map_err(|error| DeadLetterError::write(queue, error))
+        written.map(|()| done).map_err(|error| LetterFailure::write(queue, error))
     }
 
     fn config_of(&self, topic: &str) -> TopicConfig {
@@ -146,9 +158,9 @@ impl DeadLetters {
     }
 
     /// The queue's topic, made if need be.
-    async fn queue(&self, name: &Arc<str>) -> Result<Arc<Topic>, DeadLetterError> {
+    async fn queue(&self, name: &Arc<str>) -> Result<Arc<Topic>, LetterFailure> {
         let bad =
-            |why: &str| Err(DeadLetterError::Config(format!("{name} cannot be a dead-letter queue: {why}")));
+            |why: &str| Err(LetterFailure::Config(format!("{name} cannot be a dead-letter queue: {why}")));
         let (prefix, may_create) = {
             let layers = self.layers.load();
             let key = "errors.deadletterqueue.topic.name.prefix";
@@ -247,10 +259,10 @@ impl DeadLetters {
 }
 
 /// Why there is no queue. A controller that has died since it was asked has a successor, which the next try finds.
-fn not_made(name: &str, error: &ApiError) -> DeadLetterError {
+fn not_made(name: &str, error: &ApiError) -> LetterFailure {
     match error.code.is_retriable() {
-        true => DeadLetterError::write(name, error.code.into()),
-        false => DeadLetterError::Config(format!("cannot create the dead-letter queue {name}: {error}")),
+        true => LetterFailure::write(name, error.code.into()),
+        false => LetterFailure::Config(format!("cannot create the dead-letter queue {name}: {error}")),
     }
 }
 
@@ -260,7 +272,7 @@ async fn copy(
     partition: &Arc<Partition>,
     mut offsets: &[Offset],
     bytes_max: usize,
-) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
+) -> Result<(BTreeMap<Offset, Bytes>, Offset), LetterFailure> {
     let (mut copied, mut bytes, mut covered) = (BTreeMap::new(), 0, None);
     let mut read_bytes = READ_BYTES_MIN;
     while let [from, ..] = *offsets {
@@ -297,8 +309,8 @@ async fn copy(
     }
 }
 
-fn unreadable(partition: &Partition, offset: Offset) -> DeadLetterError {
-    DeadLetterError::Config(format!("cannot read offset {offset} of {} to copy it", partition.topic()))
+fn unreadable(partition: &Partition, offset: Offset) -> LetterFailure {
+    LetterFailure::Config(format!("cannot read offset {offset} of {} to copy it", partition.topic()))
 }
 
 /// Returns at least the whole batch that contains `from`, or nothing if the read fails.
@@ -334,7 +346,7 @@ async fn copy_from_batch(
     batch: Batch<'_>,
     wanted: &[Offset],
     bytes_max: usize,
-) -> Result<(BTreeMap<Offset, Bytes>, Offset), DeadLetterError> {
+) -> Result<(BTreeMap<Offset, Bytes>, Offset), LetterFailure> {
     let is_plain = matches!(Codec::from_number(batch.header().compression()), Some(Codec::None));
     let copied = if is_plain && batch.bytes().len() <= INLINE_BYTES_MAX {
         copy_records(batch.bytes(), wanted, bytes_max, usize::MAX)

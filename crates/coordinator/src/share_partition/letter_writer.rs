@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::dead_letters::DeadLetterError;
+use super::dead_letters::LetterFailure;
 use super::partition::{Inner, Phase, SharePartition};
 use super::state::DeadLetter;
 use crate::types::{Backoff, Offset};
@@ -65,7 +65,7 @@ impl SharePartition {
         }
     }
 
-    fn letters_failed(&self, topic: &str, error: &DeadLetterError) {
+    fn letters_failed(&self, topic: &str, error: &LetterFailure) {
         let mut inner = self.inner.lock();
         let since = inner.letter_failure.as_ref().map(|(since, _)| *since);
         inner.letter_failure = Some((since.unwrap_or(self.now()), error.to_string()));

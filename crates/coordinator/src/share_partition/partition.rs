@@ -176,6 +176,7 @@ impl SharePartition {
     }
 
     /// True while no record can be acquired until the share coordinator responds.
+    #[doc(hidden)]
     pub fn awaits_coordinator(&self) -> bool {
         let inner = self.inner.lock();
         matches!(inner.phase, Phase::Loading) || inner.check != StateCheck::Passed
