@@ -72,6 +72,12 @@ class Sites(Cluster):
         for one, other in [("site-a", "site-b"), ("site-a", None), ("site-b", None)]:
             self.network.between(SITES[one], SITES[other] if other else [WITNESS], DELAY)
 
+    def lose(self, site: str) -> None:
+        """The machines vanish, so no connection is refused."""
+        self.network.between(SITES[site], self.network.hosts, {"cut": True})
+        for node in map(self.node, SITES[site]):
+            node.kill()
+
     def until_whole(self) -> None:
         until("the cluster has no problem", lambda: "HEALTHY" in findings(self), 180, every=0.5)
 
@@ -169,10 +175,7 @@ def test_two_sites_resume_unattended(sites: Sites, lost: str, controller: int) -
     if lost == "link":
         sites.network.between(*SITES.values(), {"cut": True})
     else:
-        # The machines vanish, so no connection is refused.
-        sites.network.between(SITES[lost], sites.network.hosts, {"cut": True})
-        for node in map(sites.node, SITES[lost]):
-            node.kill()
+        sites.lose(lost)
     sites.serving = [survivor]
     until(f"{survivor} leads everything", lambda: sites.leaders() <= set(SITES[survivor]))
     load.goes_on()
@@ -203,9 +206,7 @@ def test_java_producers_with_the_guides_settings_leave_a_silent_site(sites: Site
     producers = [JavaProducer(f"java-{it}", "spread", Login(sites.bootstrap), sites.dir, settings_of("Clients")) for it in range(3)]
     for producer in producers:
         producer.until_written_beyond({0: 0, 1: 0})
-    sites.network.between(SITES["site-a"], sites.network.hosts, {"cut": True})
-    for node in map(sites.node, SITES["site-a"]):
-        node.kill()
+    sites.lose("site-a")
     sites.serving = ["site-b"]
     until("site-b leads everything", lambda: sites.leaders() <= set(SITES["site-b"]))
     counts = [len(it.acknowledged) for it in producers]
