@@ -160,6 +160,7 @@ def test_clock_skew(book: Runbook) -> None:
     broker.stop()
     broker.start()
     until_cleared(book, "CLOCK_SKEW")
+    assert "RETENTION_UNLIMITED" in book.run("explain topic", append=TOPIC)
     book.run("topics describe")
     book.finish()
 

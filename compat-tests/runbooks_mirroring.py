@@ -1,9 +1,11 @@
 """The runbooks for the loss of a site and for a failed copy. In both, the book's cluster ends with the writable topic."""
 import json
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
+from rig import queues
 from rig.broker import Broker
 from rig.mirroring import QUICK_REFRESH, Site
 from rig.runbook import TOPIC, Runbook
@@ -12,14 +14,24 @@ from rig.runbook import TOPIC, Runbook
 pytestmark = pytest.mark.java
 
 
+def own_topic(report: str) -> Any:
+    """The entry of the book's topic in the JSON output of a switch."""
+    [topic] = [it for it in json.loads(report)["topics"] if it["name"] == TOPIC]
+    return topic
+
+
 def test_site_lost(book: Runbook, new_broker: Callable[[str], Broker]) -> None:
-    book.configure(nodes=3, controllers=3)
+    book.configure(nodes=3, controllers=3, properties=queues.FAST_SHARES)
     book.start("1:2:3")
     a, b = Site(book.cluster), Site(new_broker("site-b"))
+    letters = queues.create_replayed_letter(a, "jobs")
     at_a, at_b = {"site-a:9092": a.bootstrap}, {"site-b:9092": b.bootstrap}
     b.run(f"mirror create standby --source {a.bootstrap}")
     a.commit("billing", TOPIC, 2)
     b.until_committed("billing", 2)
+    queues.until_offset(b, "jobs", 3)
+    for name in ("jobs", letters, f"{letters}.replays"):
+        b.until_copy_of(a, name)
     producer = a.begin_transaction(TOPIC, "split")
     b.until_copy_of(a, TOPIC)
     # The standby is down while site-a accepts its last writes, and starts without its source.
@@ -33,16 +45,18 @@ def test_site_lost(book: Runbook, new_broker: Callable[[str], Broker]) -> None:
 
     for flag in ("--dry-run", "--yes"):
         assert b.describe("standby")["state"] == "MIRRORING"
-        [topic] = json.loads(book.run(f"failover standby -b site-b:9092 {flag}", values=at_b, append="--json"))["topics"]
+        topic = own_topic(book.run(f"failover standby -b site-b:9092 {flag}", values=at_b, append="--json"))
         assert [it["first_offset"] for it in topic["aborted_transactions"]] == [3]
     b.write(TOPIC, "at-b")
     assert b.values(TOPIC, "--group billing") == [book.records[2], "at-b"]
     b.commit("billing", TOPIC, 5)
+    book.run("dead-letters replay", values=at_b | {"TOPIC": letters, "TIME": "1h"})
+    assert queues.take(b, "jobs", 1) == ["1"]
 
     book.cluster.start()
     for flag in ("--dry-run", "--yes"):
         assert a.values(TOPIC) == [*book.records, "split", "stranded"]
-        [topic] = json.loads(book.run(f"--source site-b:9092 {flag}", values=at_a | at_b, append="--json"))["topics"]
+        topic = own_topic(book.run(f"--source site-b:9092 {flag}", values=at_a | at_b, append="--json"))
         assert topic["diverged_records"] == 2
     saved = book.run("consume", values=at_a | {"orders.diverged-1100": topic["diverged_topic"]})
     assert [json.loads(it)["value"] for it in saved.splitlines()] == ["split", "stranded"]

@@ -246,6 +246,7 @@ def test_restore_stray_log(book: Runbook) -> None:
     restart(old)
     book.until_diagnosed("LOG_DIRECTORY_MISSING", "OFFLINE_PARTITIONS", "STRAY_LOGS")
     assert book.run("log dump", values={"DIRECTORY": stray})
+    until("the status has its size", lambda: any(it["stray_bytes"] for it in json.loads(book.run("--status", append="--json"))["brokers"]))
     broker.stop()
     if (old / PARTITION).exists():
         book.move_away(old / PARTITION)

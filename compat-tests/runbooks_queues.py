@@ -5,6 +5,7 @@ from confluent_kafka import AcknowledgeType
 
 from rig.share_workers import EARLIEST, PROMPT_SHARE_GROUPS, Worker, configure_group, until_queue
 from rig.runbook import TOPIC, Runbook
+from rig.wait import until
 
 GROUP = "billing"
 
@@ -25,6 +26,15 @@ def test_queue_not_moving(book: Runbook) -> None:
     with Worker(book.cluster.bootstrap, GROUP, TOPIC) as worker:
         worker.drain(2)
     assert described(book)["oldest_unsettled_age_ms"] == 0
+
+    # The workers move to another topic, and leave a record behind.
+    book.write()
+    book.ottla("topics create invoices")
+    with Worker(book.cluster.bootstrap, GROUP, "invoices") as worker:
+        until("explain reports the old topic", lambda: worker.poll() or "TOPIC_NOT_SUBSCRIBED" in book.run("explain group", status=None))
+    assert described(book)["waiting"] == 1
+    book.run("delete-offsets", values={"TOPIC": TOPIC}, append="--yes")
+    until_queue(book.cluster, GROUP, unsettled=0)
     book.finish()
 
 

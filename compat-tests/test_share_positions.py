@@ -5,7 +5,7 @@ import pytest
 from rig.backup import Store
 from rig.broker import Broker
 from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
-from rig.queues import FAST_SHARES, check_source_without_initial_offsets, create_queue, numbers, offsets, settings, take, take_rest, until_offset, worker
+from rig.queues import FAST_SHARES, check_source_without_initial_offsets, create_queue, create_replayed_letter, numbers, offsets, settings, take, take_rest, until_offset, worker
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no backups or mirrors")
@@ -120,15 +120,8 @@ def test_a_failover_continues_at_the_copied_offset_and_a_failback_copies_it_back
 
 
 def test_a_failover_names_the_command_that_repeats_a_recent_replay(source, target, name):
-    letters = f"dlq.{name}"
-    create_queue(source, name, 3)
-    take(source, name, 3)
-    source.run(f"topics create {letters}")
-    origin = {"topic": name, "partition": 0, "offset": 1, "group": name}
-    source.run(f"produce {letters} " + " ".join(f"-H __dlq.errors.{key}={text}" for key, text in origin.items()), "1\n")
-    assert source.json(f"dead-letters replay {letters}")["redelivered"] == 1
     # The copy gets the replay's state and a start offset beyond the record, as it does if the source is lost before the next sync.
-    assert take(source, name, 1) == ["1"]
+    letters = create_replayed_letter(source, name)
     mirror(target, source, name, f"{name},{letters}.*")
     until_offset(target, name, 3)
     for topic in (name, letters, f"{letters}.replays"):

@@ -22,6 +22,19 @@ def take(site: Site, group: str, count: int, topic: str = "") -> list[str]:
     return site.run(f"consume {topic or group} --share -g {group} -n {count} --timeout-ms 20000").splitlines()
 
 
+def create_replayed_letter(site: Site, name: str) -> str:
+    """Creates a queue of three jobs, of which job 1 is replayed from a dead letter and delivered again. Returns the dead-letter topic."""
+    letters = f"dlq.{name}"
+    create_queue(site, name, 3)
+    take(site, name, 3)
+    site.run(f"topics create {letters}")
+    origin = {"topic": name, "partition": 0, "offset": 1, "group": name}
+    site.run(f"produce {letters} " + " ".join(f"-H __dlq.errors.{key}={text}" for key, text in origin.items()), "1\n")
+    assert site.json(f"dead-letters replay {letters}")["redelivered"] == 1
+    assert take(site, name, 1) == ["1"]
+    return letters
+
+
 def take_rest(site: Site, group: str, topic: str = "") -> list[str]:
     return site.run(f"consume {topic or group} --share -g {group} --timeout-ms 3000").splitlines()
 
