@@ -30,7 +30,7 @@ use super::load::produce::{Node, Produced, Until};
 use super::load::{connect, fetch, latency, produce as produce_load, scatter};
 use super::measure::{Histogram, Usage, Window};
 use super::overrides::Overrides;
-use super::scratch::DELETE_PROMPTLY;
+use super::scratch::{DELETE_PROMPTLY, warms_up_on_measured_topic};
 use super::sites::SitesOptions;
 use super::warm_up::{LEAD_IN, Round, WarmUp};
 
@@ -376,7 +376,7 @@ fn run_plan(broker: &Broker, topic: &Topic, plan: &produce_load::Plan) -> io::Re
 fn produce_at(cx: &Cx<'_>, shape: Shape, partitions: i32, each: (usize, usize)) -> io::Result<Metrics> {
     let (broker, partitions) = (cx.start(&DELETE_PROMPTLY)?, cx.partitions(partitions));
     let (topic, plan) = (broker.topic("bench", partitions, &[])?, cx.produce_plan(shape, each));
-    let plan = if shape.batch_bytes == SINGLE.batch_bytes {
+    let plan = if warms_up_on_measured_topic(&shape) {
         warm_up_with(cx, LEAD_IN, plan, |plan| run_plan(&broker, &topic, plan))?
     } else {
         warm_up_produce(cx, &broker, partitions, &[], LEAD_IN, plan)?

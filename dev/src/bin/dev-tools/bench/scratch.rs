@@ -1,10 +1,8 @@
 //! Topics that exist for one round of a load, so that its data neither fills the disk nor is written back during a later window.
-//!
-//! A load of small records keeps its topic instead. A deletion empties ottla's journal up to 30 s later, which stalls its commits.
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -14,12 +12,19 @@ use ottla::schema::text;
 use super::broker::Broker;
 use super::client::{Client, Topic, until};
 use super::cluster::require;
+use super::frames::Shape;
 
 /// Without these settings, the files of a deleted topic remain for up to a minute.
 pub(super) const DELETE_PROMPTLY: [(&str, &str); 2] =
     [("log.segment.delete.delay.ms", "100"), ("log.initial.task.delay.ms", "100")];
 const DELETE_TOPICS_VERSION: i16 = 3;
 const DELETE_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Single records take little disk space, so their warm-up runs on the measured topic. A deletion empties ottla's journal
+/// up to 30 s later, which stalls its commits.
+pub(super) fn warms_up_on_measured_topic(shape: &Shape) -> bool {
+    shape.batch_bytes == 0
+}
 
 /// The brokers of a cluster that has [`DELETE_PROMPTLY`].
 pub(super) struct ScratchTopics {
@@ -42,7 +47,7 @@ impl ScratchTopics {
         let topic = create(&format!("scratch-{}", COUNT.fetch_add(1, Ordering::Relaxed)))?;
         let result = load(&topic)?;
         self.delete(&topic.name)?;
-        rustix::fs::syncfs(std::fs::File::open(&self.log_dirs[0])?)?;
+        sync_file_system(&self.log_dirs[0])?;
         Ok(result)
     }
 
@@ -61,10 +66,14 @@ impl ScratchTopics {
     }
 }
 
+fn sync_file_system(dir: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)
+}
+
 impl Broker {
     /// Writes out the dirty pages of the broker's file system, so that their write-back does not count against the next window.
     pub(super) fn sync_disk(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(std::fs::File::open(self.data())?)?)
+        sync_file_system(&self.data())
     }
 
     /// [`ScratchTopics::with`] on a single node.

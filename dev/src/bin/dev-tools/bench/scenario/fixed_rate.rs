@@ -20,11 +20,10 @@ pub(in crate::bench) const FIXED_RATE: Scenario = Scenario {
 
 fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let (broker, partitions) = (start(cx)?, cx.partitions(16));
-    let plan = plan(cx, 50_000, VALUE_BYTES);
-    let warmup = cx.warmup.run_before(plan.warmup, |window| {
-        broker.with_scratch_topic(partitions, &[], |topic| round(&broker, topic, Plan { window, ..plan }))
+    let plan = warm_up(cx, plan(cx, 50_000, VALUE_BYTES), |plan| {
+        broker.with_scratch_topic(partitions, &[], |topic| round(&broker, topic, plan))
     })?;
-    measure(&broker, &broker.topic("bench", partitions, &[])?, Plan { warmup, ..plan })?
+    measure(&broker, &broker.topic("bench", partitions, &[])?, plan)?
         .ok_or_else(|| io::Error::other(format!("saturated at {} records/s", plan.rate)))
 }
 
@@ -36,6 +35,12 @@ pub(super) fn start(cx: &Cx<'_>) -> io::Result<Broker> {
 pub(super) fn plan(cx: &Cx<'_>, rate: usize, value_bytes: usize) -> Plan {
     let value_bytes = cx.overrides.record_bytes.map_or(value_bytes, usize::from);
     Plan { rate: cx.rate(rate) as u32, value_bytes, warmup: LEAD_IN, window: cx.window(60) }
+}
+
+/// Warms up with rounds of `plan`, which `run` runs. Returns the plan with the lead-in that remains.
+pub(super) fn warm_up(cx: &Cx<'_>, plan: Plan, run: impl Fn(Plan) -> io::Result<Round>) -> io::Result<Plan> {
+    let warmup = cx.warmup.run_before(plan.warmup, |window| run(Plan { window, ..plan }))?;
+    Ok(Plan { warmup, ..plan })
 }
 
 /// One round of a warm-up. Saturation is no error here, because a cold JVM may not sustain the rate.

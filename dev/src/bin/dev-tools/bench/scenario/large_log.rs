@@ -47,10 +47,7 @@ fn run(cx: &Cx<'_>) -> io::Result<Metrics> {
     let batches = cx.produce_plan(BATCHES, PRODUCERS);
     warm_up_produce(cx, broker, partitions, &[], Duration::ZERO, batches)?;
     let warm = broker.topic("warm-up", partitions, &[])?;
-    let warmup = cx
-        .warmup
-        .run_before(plan.warmup, |window| fixed_rate::round(broker, &warm, Plan { window, ..plan }))?;
-    let plan = Plan { warmup, ..plan };
+    let plan = fixed_rate::warm_up(cx, plan, |plan| fixed_rate::round(broker, &warm, plan))?;
     let topic = broker.topic(TOPIC, partitions, &[])?;
     let measure = || measure(broker, &topic, plan, sample_bytes);
 

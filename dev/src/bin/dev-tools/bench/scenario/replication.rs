@@ -8,7 +8,7 @@ use crate::bench::client::Topic;
 use crate::bench::cluster::{Cluster, TOPIC};
 use crate::bench::frames::Shape;
 use crate::bench::load::produce;
-use crate::bench::scratch::{DELETE_PROMPTLY, ScratchTopics};
+use crate::bench::scratch::{DELETE_PROMPTLY, ScratchTopics, warms_up_on_measured_topic};
 use crate::bench::warm_up::LEAD_IN;
 
 pub(super) const NODES: u16 = 3;
@@ -57,7 +57,7 @@ fn run(cx: &Cx<'_>, shape: Shape, each: (usize, usize)) -> io::Result<Metrics> {
     let create = |name: &str| cluster.create_only_topic(name, cx.partitions(PARTITIONS));
     let load = |topic: &Topic, plan: &produce::Plan| produce::run(&cluster.nodes()?, topic, plan);
     let plan = cx.produce_plan(shape, each);
-    let (plan, topic) = if shape.batch_bytes == SINGLE.batch_bytes {
+    let (plan, topic) = if warms_up_on_measured_topic(&shape) {
         let topic = create(TOPIC)?;
         (warm_up_with(cx, LEAD_IN, plan, |plan| load(&topic, plan))?, topic)
     } else {
