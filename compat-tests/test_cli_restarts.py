@@ -1,4 +1,6 @@
 """Commands meet brokers that are exiting, as in every rolling restart."""
+import contextlib
+import itertools
 import socket
 import subprocess
 import threading
@@ -7,13 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from rig import places
-from rig.cli import run
+from rig.cli import cli, run
 from rig.cluster import Cluster
 from rig.identities import CertificateAuthority
 from rig.wait import until
+from rig.wire import Wire, framed
 from test_exit_notices import PASSWORD, secured_properties
 
 pytestmark = pytest.mark.ottla_only("the commands are ottla's")
+
+METADATA, DESCRIBE_QUORUM, DESCRIBE_CLUSTER = 3, 55, 60
 
 
 @pytest.mark.parametrize(("handshakes", "diagnosis"), [(1, "Check that the node is running"), (2, "the handshake failed")])
@@ -27,6 +32,39 @@ def test_only_a_second_failed_handshake_blames_the_client_settings(handshakes, d
                 if not left:
                     listener.close()
         assert diagnosis in command.result().stderr
+
+
+def relay_dropping(listener, broker, number, dropped):
+    """Relays connections to `broker`, and closes the one that carries request `number`. Its API key goes into `dropped`."""
+    numbers = itertools.count()
+
+    def serve(client):
+        with client, client.makefile("rb") as requests, Wire(broker) as upstream:
+            while size := requests.read(4):
+                request = requests.read(int.from_bytes(size))
+                if next(numbers) == number:
+                    dropped.append(int.from_bytes(request[:2]))
+                    return
+                client.sendall(framed(upstream.ask(request)))
+
+    with contextlib.suppress(OSError):
+        while True:
+            threading.Thread(target=serve, args=[listener.accept()[0]], daemon=True).start()
+
+
+@pytest.mark.parametrize("line", ["cluster health", "explain cluster"])
+def test_a_diagnosis_survives_a_lost_connection_at_each_request(new_broker, line):
+    broker, dropped = new_broker("dropping"), []
+    cli(broker, "topics create t")
+    for number in itertools.count():
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            threading.Thread(target=relay_dropping, args=[listener, broker, number, dropped], daemon=True).start()
+            done = run(["ottla", *line.split(), "-b", f"127.0.0.1:{listener.getsockname()[1]}"])
+            listener.shutdown(socket.SHUT_RDWR)
+        assert "INCOMPLETE" not in done.stdout, dropped
+        if len(dropped) == number:
+            break
+    assert {METADATA, DESCRIBE_QUORUM, DESCRIBE_CLUSTER} <= set(dropped)
 
 
 def test_no_command_fails_during_rolling_restarts(ends, tmp_path):

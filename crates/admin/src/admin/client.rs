@@ -22,7 +22,10 @@ use crate::config::endpoint::SecurityProtocol;
 use crate::config::property::one_line;
 use crate::env::net::{BoxFuture, Conn};
 use crate::env::{Env, Net as _};
-use crate::schema::api::{ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, MetadataRequest};
+use crate::schema::api::{
+    ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeConfigsRequest,
+    DescribeQuorumRequest, DescribeTopicPartitionsRequest, FindCoordinatorRequest, MetadataRequest,
+};
 use crate::types::{ErrorCode, Ms, NodeId};
 use crate::wire::versions;
 
@@ -44,6 +47,15 @@ const SECOND_HANDSHAKE_DELAY: Duration = Duration::from_millis(100);
 const FALLBACK_BROKERS_MAX: usize = 64;
 /// The longest DNS name, with a port.
 const ADDRESS_BYTES_MAX: usize = 260;
+/// The requests that any broker serves and that are safe to repeat.
+const LOOKUPS: [i16; 6] = [
+    MetadataRequest::KEY,
+    FindCoordinatorRequest::KEY,
+    DescribeClusterRequest::KEY,
+    DescribeConfigsRequest::KEY,
+    DescribeQuorumRequest::KEY,
+    DescribeTopicPartitionsRequest::KEY,
+];
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -194,18 +206,24 @@ impl AdminClient {
         self.env.clock.now()
     }
 
-    /// Sends `request` in the newest of `versions` that the node supports. It is not retried.
+    /// Sends `request` in the newest of `versions` that the node supports. It is not retried, with one exception: if a bootstrap server
+    /// closes the connection during a lookup of metadata, as it does when it exits, the lookup is repeated once on a new connection.
     pub async fn call<R: Request>(
         &self,
         target: Target,
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, AdminError> {
-        let version = self.version_of(R::KEY, target, versions).await?;
-        let link = self.link(target).await?;
-        let response =
-            link.connection.call(version, request, Instant::now() + self.timeout + RESPONSE_MARGIN).await;
-        response.map_err(|error| self.call_error(error, R::KEY, version, &link))
+        let mut may_repeat = target == Target::Any && LOOKUPS.contains(&R::KEY);
+        loop {
+            let version = self.version_of(R::KEY, target, versions.clone()).await?;
+            let link = self.link(target).await?;
+            let deadline = Instant::now() + self.timeout + RESPONSE_MARGIN;
+            match link.connection.call(version, request, deadline).await {
+                Err(CallError::Lost(_)) if may_repeat => may_repeat = false,
+                response => return response.map_err(|error| self.call_error(error, R::KEY, version, &link)),
+            }
+        }
     }
 
     fn call_error(&self, error: CallError, key: i16, version: i16, link: &Link) -> AdminError {
