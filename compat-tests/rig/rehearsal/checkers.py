@@ -118,9 +118,13 @@ def check_jobs(jobs: Sequence[Record], deliveries: Sequence[Delivery], letters: 
     """Each job was accepted or has a dead letter, and the group is past it. A job may run twice, and its letter may be written twice."""
     finished = {it.job for it in deliveries if it.outcome == "accept"} | {int(it.key) for it in letters}
     passed = {it for it in jobs if it.offset < start_offsets.get(it.partition, 0)}
+    # Later attempts can be lost in flight, so only a job that ran once proves that a letter is premature.
+    runs = collections.Counter(it.job for it in deliveries)
+    ran_once = {it.job for it in deliveries if runs[it.job] == 1 and it.attempt == 1 and it.acknowledged is not None and it.outcome != "reject"}
     return report({
         "jobs are unsettled": [it for it in jobs if it not in passed],
         "jobs were skipped": [it for it in jobs if it in passed and int(it.key) not in finished],
+        "dead letters are premature": [it for it in letters if int(it.key) in ran_once],
         "dead letters differ from their jobs": [it for it in letters if it.value != word(int(it.key))],
     })
 

@@ -78,8 +78,9 @@ class QueueWorker(Client):
         # After a timeout, the checker names the unsettled jobs.
         with contextlib.suppress(AssertionError):
             until("the jobs are settled", is_settled, PROGRESS_SECONDS, every=0.25)
+        letters = connection.as_user("admin").read(self.settings["errors.deadletterqueue.topic.name"])
+        # The deliveries are copied last, so that they include those of every letter.
         with self._working:
             deliveries = self.deliveries.copy()
-        letters = connection.as_user("admin").read(self.settings["errors.deadletterqueue.topic.name"])
         limit, backoff_ms = (int(self.settings[it]) for it in ("share.delivery.count.limit", "share.release.backoff.ms"))
         return check_jobs(jobs, deliveries, letters, start_offsets) + check_retries(deliveries, limit, backoff_ms / 1000)
