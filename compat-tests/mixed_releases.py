@@ -207,6 +207,14 @@ def test_min_insync_racks_is_rejected_until_every_node_is_upgraded(released: Pat
     restart_as(released)
 
 
+def test_a_broker_rejects_min_insync_racks_while_the_controller_is_old(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
+    cluster = ends(Cluster("mixed-old-controller", nodes=2, controllers=1))
+    controller, broker = cluster.nodes
+    controller.program = released
+    cluster.start()
+    assert "every node must be upgraded first" in cli(broker, "configs set --broker-defaults min.insync.racks=2", status=1).stderr
+
+
 def test_groups_of_users_wait_for_the_last_upgrade_and_allow_a_rollback_once_unused(released: Path, ends: Callable[[Cluster], Cluster]) -> None:
     cluster = ends(Cluster("mixed-groups", nodes=2, controllers=1, properties=AUTHORIZER))
     new, old = cluster.nodes

@@ -22,7 +22,7 @@ use crate::config::alter::{self, Op, Resource};
 use crate::config::property::split_list;
 use crate::config::{Layers, Props};
 use crate::controller::command::{ApiError, Command, ConfigChange, ConfigOp, Reply};
-use crate::controller::decide::topic_policy;
+use crate::controller::decide::{racks, topic_policy};
 use crate::metadata::{ConfigResource, MetadataImage, ResourceType};
 use crate::security::acl::{self, Operation};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
@@ -352,6 +352,7 @@ fn check_broker_change(
         Silences::validate(list).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why))?;
     }
     topic_policy::check_nodes(broker.image, &current, &next)?;
+    racks::check_nodes(broker.image, &current, &next)?;
     alter::validate(broker.layers, kind, &current, &next).map_err(|error| of_config(&error))
 }
 

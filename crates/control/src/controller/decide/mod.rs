@@ -18,7 +18,7 @@ pub mod mirrors;
 pub mod partitions;
 pub(super) mod pending;
 pub mod producer_ids;
-pub(super) mod racks;
+pub mod racks;
 pub mod reassign;
 pub mod restore;
 pub mod topic_policy;

@@ -11,9 +11,20 @@ use crate::config::{Props, leader_rack};
 use crate::controller::command::ApiError;
 use crate::metadata::deleted_topics::config_record;
 use crate::metadata::racks::{FEATURE, MIN_RACKS, RackName, RackRules, outage_record};
+use crate::metadata::supported::first_node_without;
 use crate::metadata::{ConfigResource, MetadataImage, NO_LEADER, ResourceType};
 use crate::schema::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::types::{CollectBTree, ErrorCode, NodeId};
+
+/// For a broker that forwards a change: a controller of an earlier release would store any value as an unknown setting.
+pub fn check_nodes(image: &MetadataImage, current: &Props, values: &Props) -> Result<(), ApiError> {
+    match (new_value(current, values), first_node_without(image, FEATURE)) {
+        (Some(value), Some(id)) if !image.spans_racks() => {
+            Err(rejection(value, &needs_upgrade(&format!("node {id} runs an earlier release"))))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Rejects a new value that some node would ignore, that brokers would disagree on, or that no partition can meet.
 pub(super) fn check_setting(
@@ -22,14 +33,12 @@ pub(super) fn check_setting(
     current: &Props,
     values: &Props,
 ) -> Result<(), ApiError> {
-    let Some(value) = values.get(MIN_RACKS).filter(|it| current.get(MIN_RACKS) != Some(it)) else {
-        return Ok(());
-    };
+    let Some(value) = new_value(current, values) else { return Ok(()) };
     let racks: BTreeSet<_> = facts.image.brokers().iter().filter_map(|it| it.rack.as_ref()).collect_btree();
     let why = if let Some(node) =
         features::not_supported(facts, FEATURE, 1).filter(|_| !facts.image.spans_racks())
     {
-        format!("every node must be upgraded first ({})", node.trim_end_matches('.'))
+        needs_upgrade(&node)
     } else if resource.kind == ResourceType::Broker && !resource.name.is_empty() {
         "all brokers must have the same value, so set it for the cluster or for a topic".to_owned()
     } else if value.trim().parse().is_ok_and(|wanted: usize| wanted > racks.len().max(1)) {
@@ -40,7 +49,19 @@ pub(super) fn check_setting(
     } else {
         return Ok(());
     };
-    Err(ApiError::new(ErrorCode::InvalidConfig, format!("Cannot set {MIN_RACKS} to {value}: {why}.")))
+    Err(rejection(value, &why))
+}
+
+fn new_value<'a>(current: &Props, values: &'a Props) -> Option<&'a str> {
+    values.get(MIN_RACKS).filter(|it| current.get(MIN_RACKS) != Some(it)).map(String::as_str)
+}
+
+fn needs_upgrade(node: &str) -> String {
+    format!("every node must be upgraded first ({})", node.trim_end_matches('.'))
+}
+
+fn rejection(value: &str, why: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidConfig, format!("Cannot set {MIN_RACKS} to {value}: {why}."))
 }
 
 /// Makes the value of a node's file the cluster's, so that every leader and controller applies the same one.
