@@ -5,7 +5,9 @@ import pytest
 from rig.backup import Store
 from rig.broker import Broker
 from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
-from rig.queues import FAST_SHARES, check_source_without_initial_offsets, create_queue, create_replayed_letter, numbers, offsets, settings, take, take_rest, until_offset, worker
+from rig.queues import (
+    FAST_SHARES, check_source_without_initial_offsets, create_queue, create_replayed_letter, numbers, offsets, settings, take, take_rest, until_offset, worker,
+)
 from rig.wait import until
 
 pytestmark = pytest.mark.ottla_only("it has no backups or mirrors")

@@ -21,6 +21,8 @@ echo "$crates" | sed -e '/^$/d' -e '/ (\//d' -e 's/ (\*)$//' | sort -u | while r
     echo "To download the source code, run: cargo info $name@$version"
     set -- "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-$version"
     cd "$1"
+    # The Rust bindings are part of mimalloc's distribution, whose licence only the crate with the C code has.
+    if [ "$name" = mimalloc ]; then cd "../libmimalloc-sys-$version"; fi
     # Subdirectories have the licences of bundled C code, such as AWS-LC, mimalloc and zstd.
     texts=$(find . -type f ! -name '*.rs' \( -ipath '*/licen[cs]e*' -o -iname 'copying*' -o -iname 'copyright*' \
         -o -iname 'notice*' \) -exec tail -v -n +1 {} +)

@@ -1,12 +1,13 @@
 //! What `cargo dev test --all` adds to `--full`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::plan::Plan;
 use super::python;
 use crate::phases::Phases;
 use crate::process::{cargo, passes, target};
 use crate::tally::{Outcome, Tally};
+use crate::tools::Build;
 use crate::{
     check_install, check_readme, conda, fuzz, install, instruction_counts, musl, release_checks, tiers,
 };
@@ -42,6 +43,11 @@ pub(super) fn run(plan: &Plan, phases: &Phases, can_fuzz: bool, checks: &mut Tal
         checks.merge(installs.join().expect("it does not panic"));
         (fuzzed, shipped)
     });
+    if let Ok(binary) = &shipped
+        && cfg!(target_os = "linux")
+    {
+        checks.merge(Tally::of([("release archives", phases.run("release archives", || pack(binary)))]));
+    }
     checks.merge(match shipped {
         Ok(binary) => phases.run("tests of the shipped build", || {
             python::run(plan, &binary, &format!("test_under_load.py {}", tiers::MIXED_RELEASES), &[])
@@ -89,6 +95,16 @@ fn connect_pipelines(plan: &Plan) -> Tally {
 fn check_without_features() -> Outcome {
     let compiles = passes(cargo(&["check", "--package", "ottla", "--no-default-features"]));
     if compiles { Outcome::Passed } else { Outcome::Failed("it does not compile".to_owned()) }
+}
+
+/// Runs `cargo dev dist` with the shipped binary. The upgrade of a dependency can break it, through the licence notices.
+fn pack(binary: &Path) -> Outcome {
+    let is_packed = Build::Test.compile().is_some_and(|tools| {
+        let mut dist = install::command(tools, &["dist", "--binary"]);
+        dist.arg(binary);
+        passes(dist)
+    });
+    if is_packed { Outcome::Passed } else { Outcome::Failed("`cargo dev dist` failed".to_owned()) }
 }
 
 /// Runs the fuzz targets unless nothing here can build them.
