@@ -19,7 +19,7 @@ from rig.admin import admin_at, answered, committed, create_coordinator_topics, 
 from rig.broker import Broker, free_port
 from rig.cluster import Cluster
 from rig.consumers import CLASSIC, CONSUMER, FAST_REBALANCES, Consumers
-from rig.load import check, fill, records, under_load
+from rig.load import check, fill, produce_error, records, under_load
 from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
 from rig.prometheus import enable_http, node_get, scraped
 from rig.remote_storage import EARLIEST_LOCAL, TIERING, list_offset
@@ -115,10 +115,7 @@ def values(server, topic, isolation="read_committed"):
 
 def deliver(settings, topic, value):
     """Returns the error code of one record, or 0."""
-    producer, errors = Producer({"log_level": 0, **settings}), []
-    producer.produce(topic, value, partition=0, on_delivery=lambda error, _: errors.append(error.code() if error else 0))
-    assert producer.flush(90) == 0
-    return errors[0]
+    return produce_error(Producer({"log_level": 0, **settings}), topic, value) or 0
 
 
 def append(node, topic, value, key=None, timestamp=None):

@@ -13,6 +13,7 @@ from rig.backup import Store
 from rig.broker import free_port
 from rig.cluster import Cluster
 from rig.identities import TokenIssuer
+from rig.load import produce_error
 from rig.logins import JAVA_SECURITY, Login, librdkafka_settings
 from rig.mirroring import AUTHORIZER, QUICK_REFRESH, Site
 from rig.prometheus import enable_http, node_get
@@ -123,13 +124,6 @@ def site(tmp_path_factory):
         yield made
     finally:
         made.cluster.end(keep=False)
-
-
-def produce_error(producer, topic):
-    errors = []
-    producer.produce(topic, b"value", on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(60) == 0
-    return errors[0] and errors[0].code()
 
 
 @SOURCES

@@ -4,7 +4,7 @@ import itertools
 import threading
 import time
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from . import stalls
 from .admin import PASSING, answered, create_topics, log_ends
@@ -64,6 +64,18 @@ class Load:
         self.thread.join()
         assert self.left == 0 and not self.failed, self.failed[:3]
         return self.acked
+
+
+def produce_error(producer: Producer, topic: str, value: bytes = b"value") -> int | None:
+    """Writes one record to partition 0, and returns the error code if that fails."""
+    errors = []
+    try:
+        producer.produce(topic, value, partition=0, on_delivery=lambda error, _: errors.append(error))
+    except KafkaException as error:
+        # librdkafka fails the call itself if the topic's metadata, with a denial, arrives before it has queued the record.
+        return error.args[0].code()
+    assert producer.flush(90) == 0
+    return errors[0] and errors[0].code()
 
 
 def make(cluster, name, partitions=1, **config):
