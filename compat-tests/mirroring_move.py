@@ -176,6 +176,7 @@ def test_a_secured_kafka_cluster_moves_under_load(ends: Callable[[Cluster], Clus
     kafka.cluster.node(3).kill()
     apps.until_progress(kafka, "after a Kafka broker is killed")
     move_groups(apps, ottla, new_login, old_members)
+    assert TOPIC in guide.run("describe")
 
     coordinator = ottla.describe("move")["coordinator"]
     assert coordinator in [it["LeaderId"] for it in ottla.partitions(TOPIC).values()]
