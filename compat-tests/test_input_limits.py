@@ -377,7 +377,9 @@ CONSOLE = [
 # The REST API
 
 REST_BODY = 16 * MIB
+AVRO_ARRAY, AVRO_VALUES = '{"type":"array","items":"int"}', 1_000_000
 V3_RECORDS = "/v3/clusters/{cluster}/topics/{topic}/records"
+BATCH_ENTRY = '{"id":"@' + "x" * 75 + '","value":{"type":"STRING","data":"' + "x" * 35 + '"}}'
 
 
 def rest_path(route):
@@ -396,7 +398,7 @@ def largest_rest_head(method, route):
     return Input(f"rest {method} {route}", "head", HEAD, request, "Request Header Fields Too Large", (400,) if is_stream else (200,))
 
 
-def largest_rest_body(route, shape, body, statuses=(200,), content_type="application/json", is_compressed=False):
+def largest_rest_body(route, shape, body, statuses=(200,), content_type="application/json", is_compressed=False, response=""):
     def request(node, extra):
         # The padding is inside the JSON value, because a v3 body is limited by object.
         text = body()
@@ -406,7 +408,7 @@ def largest_rest_body(route, shape, body, statuses=(200,), content_type="applica
             data, headers = gzip.compress(data, 1), headers | {"Content-Encoding": "gzip"}
         return over_http(Rest(node).address, "POST", rest_path(route), headers, data)
 
-    return Input(f"rest POST {route}", shape, REST_BODY, request, '"error_code":413', statuses)
+    return Input(f"rest POST {route}", shape, REST_BODY, request, "exceeds rest.max.request.bytes", statuses, response=response)
 
 
 def items(item, count):
@@ -426,7 +428,8 @@ V2_BODIES = {
     "records": ("text", lambda: '{"records":' + items('{"value":"' + "x" * 150 + '"}', 100_000) + "}"),
     "headers": ("text", lambda: '{"records":' + items('{"headers":' + items('{"key":""}', 1000) + "}", 1500) + "}"),
     "objects": ("json", lambda: '{"records":[{"value":' + small_objects() + "}]}"),
-    "avro-array": ("avro", with_schema('{"type":"array","items":"int"}', lambda: items("0", 8_000_000))),
+    "avro-array": ("avro", with_schema(AVRO_ARRAY, lambda: items("0", AVRO_VALUES - 1))),
+    "avro-objects": ("avro", with_schema(AVRO_ARRAY, lambda: "[" + chains('{"a":', "}", "0", AVRO_VALUES - 1) + "]")),
     "protobuf-array": ("protobuf", with_schema('syntax="proto3";message M{repeated M m=1;}', lambda: '{"m":' + items("{}", 5_000_000) + "}")),
     "jsonschema-objects": ("jsonschema", with_schema('{"type":"array"}', small_objects)),
 }
@@ -437,10 +440,13 @@ REST = [
     largest_rest_head("POST", "/queues/{group}/{topic}/receive"),
     *(largest_rest_body("/topics/{topic}", shape, body, (200, 400, 422), media_type(format)) for shape, (format, body) in V2_BODIES.items()),
     largest_rest_body("/topics/{topic}/partitions/{partition}", "gzip", V2_BODIES["records"][1], (200,), media_type("text"), is_compressed=True),
-    largest_rest_body("/topics/{topic}/raw", "bytes", lambda: "x", (422,)),
-    largest_rest_body(V3_RECORDS, "objects", lambda: '{"value":{"type":"JSON","data":' + small_objects() + "}}", (422,)),
-    largest_rest_body(V3_RECORDS + ":batch", "entries", lambda: '{"entries":[' + each('{"id":"@' + "x" * 140 + '"}', 100_000, ",") + "]}", (207,)),
-    *(largest_rest_body("/queues/{group}/{topic}/" + it, "receipts", lambda: '{"receipts":' + items('"' + "A" * 33_000 + '"', 500) + "}", (400,))
+    largest_rest_body("/topics/{topic}", "avro-too-many", with_schema(AVRO_ARRAY, lambda: items("0", 8_000_000)), (413,), media_type("avro"),
+                      response=f"more than {AVRO_VALUES} JSON values"),
+    largest_rest_body("/topics/{topic}/raw", "bytes", lambda: "x", (413,), response="MESSAGE_TOO_LARGE"),
+    largest_rest_body(V3_RECORDS, "objects", lambda: '{"value":{"type":"JSON","data":' + small_objects() + "}}", (413,), response="MESSAGE_TOO_LARGE"),
+    largest_rest_body(V3_RECORDS + ":batch", "entries", lambda: '{"entries":[' + each(BATCH_ENTRY, 100_000, ",") + "]}", (207,)),
+    *(largest_rest_body("/queues/{group}/{topic}/" + it, "receipts", lambda: '{"receipts":' + items('"' + "A" * 33_000 + '"', 500) + "}", (413,),
+                        response="more than 500 receipts")
       for it in ["accept", "release", "reject", "renew"]),
 ]
 

@@ -175,7 +175,7 @@ pub fn pretty(text: &str) -> String {
 }
 
 /// The scalars, arrays and objects in JSON, without the keys.
-pub(super) fn count_values(text: &str) -> usize {
+pub fn count_values(text: &str) -> usize {
     Tokens::new(text).fold(0, |count: usize, token| match token {
         "]" | "}" | "," => count,
         ":" => count.saturating_sub(1),

@@ -17,6 +17,7 @@ use crate::admin::schemas::{SchemaClient, SchemaDocument, SchemaEntry, header_na
 use crate::admin::{AdminClient, AdminError};
 pub(super) use crate::schema_format::framing::SchemaRef;
 use crate::schema_format::framing::{self, Framed};
+use crate::schema_format::json_text::count_values;
 use crate::schema_format::{self, Budget, Schema, SchemaType};
 use crate::types::ErrorCode;
 
@@ -25,6 +26,8 @@ const CACHE_TIME: Duration = Duration::from_secs(10);
 const CACHE_BYTES_MAX: usize = 16 << 20;
 const RETRY_TIME: Duration = Duration::from_secs(5);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The Avro encoder builds a tree, with up to 100 bytes for each JSON value. The other formats have limits of their own.
+const AVRO_VALUES_MAX: usize = 1_000_000;
 /// The index path of the first Protobuf message.
 const FIRST_MESSAGE: &[u32] = &[0];
 
@@ -87,6 +90,13 @@ impl Encoding {
             RestError::bad_request(format!("The {} does not match schema id {}: {why}", part.name(), self.id))
         };
         let json = super::json::text(json)?;
+        if self.format == Format::Avro && json.len() > AVRO_VALUES_MAX && count_values(json) > AVRO_VALUES_MAX
+        {
+            return Err(super::json::too_many(
+                &format!("JSON values in the Avro {}", part.name()),
+                AVRO_VALUES_MAX,
+            ));
+        }
         let payload = self
             .schema
             .encode(FIRST_MESSAGE, json, &mut Budget::for_payload(json.len()))
