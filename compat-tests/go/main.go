@@ -424,7 +424,8 @@ func saramaBulk() {
 // The Writer is synchronous by default, so each call writes one window.
 func kafkaGoBulk() {
 	load := readBulkLoad()
-	writer := &kafka.Writer{Addr: kafka.TCP(strings.Split(bootstrap, ",")...), Topic: name}
+	// kafka-go refreshes its metadata only on a timer of up to 6 s, and a refresh at the stopped broker fails. Ten attempts last only 7 s.
+	writer := &kafka.Writer{Addr: kafka.TCP(strings.Split(bootstrap, ",")...), Topic: name, MaxAttempts: 20}
 	if load.acks == "all" {
 		writer.RequiredAcks = kafka.RequireAll
 	}
