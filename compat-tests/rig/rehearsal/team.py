@@ -89,8 +89,11 @@ class Team:
     def crashing(self, nodes: list[Node]) -> Iterator[None]:
         """The block kills these nodes. Their partitions may lose the acks=1 records above the high watermark, and no other."""
         producer = self.apps.clicks
-        [topic] = self.operator.query(f"topics describe {producer.topic}")["topics"]
-        yield
+        # A health check that has had a node's report, and then loses the node, reports TRIAL_FAILED. Only a check that begins after the crash
+        # can name the cause, so none runs during the block.
+        with self.health.lock:
+            [topic] = self.operator.query(f"topics describe {producer.topic}")["topics"]
+            yield
         assert not any(node.alive() for node in nodes)
         led = [it for it in topic["partitions"] if it["leader"] in [node.number for node in nodes]]
         producer.windows += [LossWindow(it["partition"], it["end_offset"], producer.sent) for it in led]
