@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::remote_storage::is_true;
 use crate::coordinator::remote_log::{Command, RemoteLogShard};
-use crate::coordinator::runtime::Coordinator;
+use crate::coordinator::runtime::{Coordinator, Refused};
 use crate::metadata::{ConfigResource, MetadataImage};
 use crate::replica::{Activity, Tiering, TieringError};
 use crate::tiered::{PartitionKey, RemoteStore};
@@ -132,8 +132,11 @@ impl TopicDeleter {
     }
 
     async fn record(&self, shard: PartitionIndex, command: Command) -> Result<(), TieringError> {
-        let result = self.coordinator.request(shard, command).await;
-        result.map(drop).map_err(|error| TieringError::Metadata(error.to_string()))
+        self.coordinator.request(shard, command).await.map(drop).map_err(|error| match error {
+            // The shard's next coordinator continues the deletion. This broker may never retry, so a failure would stay in its health.
+            Refused::NotCoordinator | Refused::Loading => TieringError::Superseded,
+            error => TieringError::Metadata(error.to_string()),
+        })
     }
 
     /// Deletes the partition's objects. It is forgotten only once no request of an interrupted upload can still arrive.

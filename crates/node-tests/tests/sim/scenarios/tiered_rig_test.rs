@@ -213,7 +213,8 @@ impl Rig<'_> {
         let partition = ReassignablePartition::default().with_replicas(Some(broker_ids(replicas)));
         let wanted = ReassignableTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
         let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![wanted]);
-        assert_eq!(self.call(0, &request).await.responses[0].partitions[0].error_code, 0);
+        let response = self.client(self.leader_of(topic).await).await.call(0, &request).await.unwrap();
+        assert_eq!(response.responses[0].partitions[0].error_code, 0);
         self.until("the reassignment completes", async || {
             let partition = self.partition(topic).unwrap();
             partition.replicas[..] == *replicas && partition.isr.contains(&replicas[0])

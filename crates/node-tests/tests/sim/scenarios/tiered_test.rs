@@ -697,6 +697,31 @@ fn deleting_a_topic_deletes_its_objects() {
     });
 }
 
+/// The coordinator moves during the last round of a deletion. The next one finishes it, and the old one reports no failure.
+#[test]
+fn a_new_coordinator_takes_over_a_deletion_without_a_problem() {
+    with_tiering(&["rlmm.config.remote.log.metadata.topic.min.isr=1"], async |rig| {
+        rig.create_offloaded(&[1]).await;
+        rig.reassign(METADATA_TOPIC, &[2, 3]).await;
+        let old = rig.leader_of(METADATA_TOPIC).await;
+        let new = if old == 2 { 3 } else { 2 };
+        rig.inject(Some(Method::List), "/0", Effect::Delay(ms(600)));
+        let request =
+            DeleteTopicsRequest::default().with_topic_names(vec![name("t")]).with_timeout_ms(20_000);
+        assert_eq!(rig.client(2).await.call(5, &request).await.unwrap().responses[0].error_code, 0);
+        // Each round lists the partition and takes 0.8 s. The sixth is the last, because it starts after twice the timeout of the store.
+        rig.until_requests(Method::List, "/0", rig.requests(Method::List, "/0").len() + 6).await;
+        rig.reassign(METADATA_TOPIC, &[new]).await;
+        rig.heal_store();
+        run_tasks().await;
+        let is_finished = || !rig.lines.with("whose topic was deleted").is_empty();
+        assert!(!is_finished(), "the old coordinator finished before the move");
+        assert_eq!(rig.replicas(old).tiering_problem(), None);
+        rig.until("the deletion is logged", async || is_finished()).await;
+        rig.until_store_has(&[]).await;
+    });
+}
+
 /// A consumer with `fetch.max.wait.ms=0` receives remote records, because `remote.fetch.max.wait.ms` applies to them.
 #[test]
 fn a_fetch_without_a_wait_returns_remote_records() {
